@@ -6,13 +6,15 @@ use bytes::Bytes;
 use ringfort_disk::{Disk, DiskCompletion, DiskError, DiskRequest, FileName};
 use ringfort_types::{Applied, GroupId};
 
+use crate::batch::WriteBatch;
 use crate::heads::{Scanned, ValueHead};
 use crate::job::{Job, JobDone};
 use crate::store::{
     CompletedFlush, EngineError, Generation, Range, Retention, ScanControl, SnapshotId, Staging,
-    StoreSize, StreamError, Value, WriteBatch,
+    StoreSize, StreamError,
 };
 use crate::tables::{Backlog, TableError, TableStats};
+use crate::value::Value;
 
 /// Stores of applied data, one per Raft group.
 ///
@@ -254,8 +256,9 @@ pub trait StorageEngine: Send {
         true
     }
 
-    /// Says that these keys are about to be read, so that the processor can load them together. This never reads the disk.
-    fn warm(&self, _group: GroupId, _keys: &[&[u8]]) {}
+    /// Says that keys are about to be read, so that the processor can load them together. Each key consists of the prefix and one of the
+    /// rests. This never reads the disk.
+    fn warm(&self, _group: GroupId, _prefix: &[u8], _rests: &mut dyn Iterator<Item = &[u8]>) {}
 
     /// Bytes of fetched values that can be expected to stay in memory together.
     fn fetch_bytes_max(&self) -> usize {

@@ -14,12 +14,14 @@ pub struct ValueHead {
 
 impl ValueHead {
     /// The head of a value.
+    #[inline]
     #[must_use]
     pub fn of(value: &[u8]) -> Self {
         Self::new(value, value.len())
     }
 
     /// The head of a value of this length. `start` has at least the bytes of the head.
+    #[inline]
     pub(crate) fn new(start: &[u8], value_len: usize) -> Self {
         let (mut bytes, len) = ([0; HEAD_BYTES], value_len.min(HEAD_BYTES));
         bytes[..len].copy_from_slice(&start[..len]);
@@ -27,12 +29,14 @@ impl ValueHead {
     }
 
     /// The first bytes: all of a short value.
+    #[inline]
     #[must_use]
     pub fn bytes(&self) -> &[u8] {
         &self.bytes[..self.value_len.min(HEAD_BYTES)]
     }
 
     /// Length of the whole value, in bytes.
+    #[inline]
     #[must_use]
     pub fn value_len(&self) -> usize {
         self.value_len

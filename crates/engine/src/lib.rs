@@ -30,6 +30,7 @@
 //! of its own: it catches up from the node's log. `docs/formats/snapshot.md` describes the bytes of
 //! snapshots. Every engine has to pass the tests in [`suite`].
 
+mod batch;
 mod engine;
 mod heads;
 mod job;
@@ -40,18 +41,20 @@ mod stream;
 pub mod suite;
 mod table_engine;
 mod tables;
+mod value;
 
+pub use batch::{PackedOperation, WriteBatch, WriteOperation, WriteOperations};
 pub use engine::{CompactionStatus, EngineStats, StorageEngine};
 pub use heads::{HEAD_BYTES, Scanned, ValueHead};
 pub use job::{Job, JobDone, JobId, JobLane};
 pub use memory::{MemoryEngine, MemoryOptions};
 pub use store::{
     CompletedFlush, EngineError, Generation, Range, Retention, STORED_KEY_BYTES_MAX,
-    STORED_VALUE_BYTES_MAX, ScanControl, SnapshotId, Staging, StoreSize, StreamError, Value,
-    WriteBatch, WriteOperation,
+    STORED_VALUE_BYTES_MAX, ScanControl, SnapshotId, Staging, StoreSize, StreamError,
 };
 pub use table_engine::{TableEngine, TableGuard, TableOptions};
 pub use tables::{
     Backlog, Change, Rows, SharedTableStats, TableEntries, TableEntry, TableError, TableStats,
     TableStore, Tables, TablesId, TablesState,
 };
+pub use value::{RecordValue, Value};

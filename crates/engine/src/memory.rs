@@ -39,12 +39,15 @@ use self::files::SnapshotFile;
 use self::flush::Flushes;
 use self::stores::Stores;
 
+use crate::batch::WriteBatch;
 use crate::engine::{EngineStats, StorageEngine};
+use crate::heads::ValueHead;
 use crate::records::{KeyHasher, OrderedIndex};
 use crate::store::{
     CompletedFlush, EngineError, Generation, Range, Retention, ScanControl, SnapshotId, StoreSize,
-    StreamError, Value, WriteBatch,
+    StreamError,
 };
+use crate::value::{RecordValue, Value};
 
 /// Settings of a [`MemoryEngine`].
 #[derive(Clone, Copy, Debug)]
@@ -162,13 +165,17 @@ impl StorageEngine for MemoryEngine {
 
     fn get(&self, group: GroupId, key: &[u8]) -> Result<Option<Value<'_>>, EngineError> {
         let record = self.stores.get(group)?.content.find(key);
-        Ok(record.map(|record| Value::Borrowed(record.value())))
+        Ok(record.map(|record| Value::Record(RecordValue(record))))
     }
 
-    fn warm(&self, group: GroupId, keys: &[&[u8]]) {
+    fn head(&self, group: GroupId, key: &[u8]) -> Result<Option<ValueHead>, EngineError> {
+        Ok(self.stores.get(group)?.content.find(key).map(|record| ValueHead::of(record.value())))
+    }
+
+    fn warm(&self, group: GroupId, prefix: &[u8], rests: &mut dyn Iterator<Item = &[u8]>) {
         // The reads that follow report a store that is missing.
         if let Ok(store) = self.stores.get(group) {
-            store.content.warm(keys);
+            store.content.warm(prefix, rests);
         }
     }
 

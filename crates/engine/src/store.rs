@@ -1,8 +1,5 @@
-//! The data types of a store: its keys, writes, generations and errors.
+//! The data types of a store: its keys, ranges, generations and errors.
 
-use std::ops::Deref;
-
-use bytes::Bytes;
 use ringfort_disk::{DiskError, FileName};
 use ringfort_types::{Applied, GroupId};
 
@@ -32,31 +29,6 @@ pub enum Retention {
 /// Identifies a snapshot that is being read. Ids are not reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SnapshotId(pub u64);
-
-/// One operation of a batch.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum WriteOperation {
-    /// Sets a key. The value has two parts that are stored as one. So a caller can add a header
-    /// without copying the value.
-    Put {
-        /// The key, 1 to [`STORED_KEY_BYTES_MAX`] bytes.
-        key: Bytes,
-        /// First part of the value.
-        head: Bytes,
-        /// Second part of the value. Both together have at most [`STORED_VALUE_BYTES_MAX`] bytes.
-        body: Bytes,
-    },
-    /// Removes a key. No effect if the key does not exist.
-    Delete { key: Bytes },
-}
-
-/// Operations that take effect together, in order.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct WriteBatch {
-    pub operations: Vec<WriteOperation>,
-    /// The applied position of the store after this batch.
-    pub applied: Applied,
-}
 
 /// Keys from `start` (inclusive) to `end` (exclusive). An empty `start` means the first key. `None`
 /// as `end` means no limit.
@@ -103,37 +75,6 @@ pub enum ScanControl {
     Continue,
     /// Stop the scan.
     Stop,
-}
-
-/// A value read from a store.
-#[derive(Clone, Debug)]
-pub enum Value<'a> {
-    /// Borrowed from the store. Keeping it needs a copy.
-    Borrowed(&'a [u8]),
-    /// Reference-counted bytes.
-    Shared(Bytes),
-}
-
-impl Value<'_> {
-    /// Returns the value as bytes that do not borrow from the store.
-    #[must_use]
-    pub fn into_bytes(self) -> Bytes {
-        match self {
-            Self::Borrowed(bytes) => Bytes::copy_from_slice(bytes),
-            Self::Shared(bytes) => bytes,
-        }
-    }
-}
-
-impl Deref for Value<'_> {
-    type Target = [u8];
-
-    fn deref(&self) -> &[u8] {
-        match self {
-            Self::Borrowed(bytes) => bytes,
-            Self::Shared(bytes) => bytes,
-        }
-    }
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -63,15 +63,17 @@ use self::snapshot::{SnapshotReader, lock};
 use self::staging::Stagings;
 use self::store::{Files, Flushing, Store};
 use self::work::{WriteKind, Writes};
+use crate::batch::{WriteBatch, WriteOperation};
 use crate::engine::{CompactionStatus, EngineStats, StorageEngine};
 use crate::heads::{Scanned, ValueHead};
 use crate::job::{Job, JobDone, JobId, JobLane};
 use crate::records::KeyHasher;
 use crate::store::{
     CompletedFlush, EngineError, Generation, Range, Retention, ScanControl, SnapshotId, Staging,
-    StoreSize, StreamError, Value, WriteBatch, WriteOperation,
+    StoreSize, StreamError,
 };
 use crate::tables::{TableStats, TablesId, TablesState};
+use crate::value::Value;
 
 /// Flushes at the same time: a flush consists mostly of syncs, which share their cost.
 const FLUSHES_MAX: usize = 4;
@@ -270,7 +272,7 @@ impl StorageEngine for TableEngine {
 
     fn write(&mut self, group: GroupId, batch: &WriteBatch) -> Result<(), EngineError> {
         let store = self.stores.get_mut(&group).ok_or(EngineError::NoStore(group))?;
-        for operation in &batch.operations {
+        for operation in batch.operations.iter() {
             let record = match operation {
                 WriteOperation::Put { key, head, body } => {
                     value_record(key, [head, body], &mut self.scratch)

@@ -1,16 +1,25 @@
 //! The writes of a round before they become an entry. Later programs of the round see them, and a command or a program can undo its own.
+//!
+//! The entry is encoded directly from the [finished buffer](RoundEffects), whose memory the worker then keeps for its next round.
+
+mod effects;
+#[cfg(test)]
+mod tests;
 
 use std::ops::Bound;
 
 use bytes::Bytes;
-use ringfort_request::redis::{Effect, Events, Patch, Stored, keys};
+use ringfort_request::redis::{Effect, Events, Stored};
 use ringfort_types::ShardTime;
 
-use crate::key_map::KeyMap;
+pub use self::effects::RoundEffects;
+use crate::key_map::{KeyMap, Place, Search};
 use crate::long;
 
 /// The memory of an effect besides its key and its value.
 const EFFECT_BYTES: usize = 256;
+/// The memory that a worker keeps for its next round. That is enough for about 2,000 keys, and a larger buffer is freed.
+const KEPT_BYTES_MAX: usize = 512 << 10;
 
 /// What the parent of a page records about the page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,14 +92,14 @@ pub(crate) struct Totals {
 }
 
 /// The state to which a buffer can return.
-#[derive(Debug, Default)]
+#[derive(Clone, Copy, Debug, Default)]
 struct Savepoint {
-    /// The number of the first command after the savepoint.
+    /// The number of the first command after the savepoint. Only commands that write take a number.
     command: u64,
     totals: Totals,
     messages: usize,
-    /// The earlier slots of the keys that were written since, each key once.
-    earlier: Vec<(Box<[u8]>, Option<Slot>)>,
+    /// The length of [`Buffer::earlier`].
+    earlier: usize,
 }
 
 #[derive(Debug, Default)]
@@ -99,9 +108,14 @@ pub(crate) struct Buffer {
     messages: Vec<Effect>,
     /// The stored values of the keys whose effects may become patches.
     bases: Vec<Option<Stored>>,
+    /// The slots that the current program has replaced: first each key of its finished commands once, then each key of the current
+    /// command once.
+    earlier: Vec<(Place, Option<Slot>)>,
     /// Whether the buffer has only one program, which then needs no savepoint.
     is_single: bool,
     pub(crate) totals: Totals,
+    /// The memory in which each [`Db`](crate::Db) of the buffer builds its keys.
+    pub(crate) spare_key: Vec<u8>,
     program: Savepoint,
     command: Savepoint,
 }
@@ -110,6 +124,28 @@ impl Buffer {
     /// The buffer of a long program.
     pub(crate) fn single() -> Self {
         Self { is_single: true, ..Self::default() }
+    }
+
+    /// Empties the buffer for another round. Its memory is kept, unless the round was large.
+    pub(crate) fn clear(&mut self) {
+        if self.kept_bytes() > KEPT_BYTES_MAX {
+            *self = Self::default();
+        } else if self.slots.positions() > 0 || self.totals.effects > 0 {
+            self.slots.clear();
+            self.messages.clear();
+            self.bases.clear();
+            self.earlier.clear();
+            (self.totals, self.program, self.command) = Default::default();
+        }
+    }
+
+    /// The memory that an empty buffer would still have.
+    pub(crate) fn kept_bytes(&self) -> usize {
+        fn allocated<T>(list: &Vec<T>) -> usize {
+            list.capacity() * size_of::<T>()
+        }
+        let lists = allocated(&self.messages) + allocated(&self.bases) + allocated(&self.earlier);
+        self.slots.kept_bytes() + lists + self.spare_key.capacity()
     }
 
     /// Lets the empty buffer of a round find its keys by their hashes.
@@ -134,8 +170,15 @@ impl Buffer {
             + EFFECT_BYTES * (self.totals.effects + self.bases.len())
     }
 
+    #[inline]
     pub(crate) fn get(&self, key: &[u8]) -> Option<&Slot> {
         self.slots.get(key)
+    }
+
+    /// Like [`Self::get`], for a key that may be [written](Self::write_found). `earlier` is a search for the same key in this round.
+    #[inline]
+    pub(crate) fn search(&self, key: &[u8], earlier: Option<Search>) -> (Search, Option<&Slot>) {
+        self.slots.search(key, earlier)
     }
 
     /// The keys with a prefix that come after `after`, each with whether it exists.
@@ -146,13 +189,24 @@ impl Buffer {
     ) -> impl Iterator<Item = (&'a Bytes, bool)> + use<'a> {
         let after = after.filter(|after| *after >= prefix);
         let start = after.map_or(Bound::Included(prefix), Bound::Excluded);
-        let slots = self.slots.ordered().range::<[u8], _>((start, Bound::Unbounded));
-        let slots = slots.take_while(move |(key, _)| key.starts_with(prefix));
+        let slots = self.slots.range(start).take_while(move |(key, _)| key.starts_with(prefix));
         slots.map(|(key, slot)| (key, slot.value.is_some()))
     }
 
     /// `origin` is that of the key's slot, if the key has a slot.
-    pub(crate) fn write(&mut self, key: &[u8], write: Write, mut origin: Origin) {
+    pub(crate) fn write(&mut self, key: &[u8], write: Write, origin: Origin) {
+        self.write_found(self.search(key, None).0, key, write, origin);
+    }
+
+    /// Like [`Self::write`], for the key of the last [search](Self::search).
+    #[inline]
+    pub(crate) fn write_found(
+        &mut self,
+        search: Search,
+        key: &[u8],
+        write: Write,
+        mut origin: Origin,
+    ) {
         let Write { value, due, base, summary } = write;
         if let Some((base, value)) = base.zip(value.as_ref()).filter(|_| origin.base.is_none()) {
             self.totals.base_bytes +=
@@ -166,7 +220,7 @@ impl Buffer {
         self.totals.bytes += len(&value);
         let (command, Origin { stored_len, base }) = (self.command.command, origin);
         let slot = Slot { value, due, stored_len, summary, base, command };
-        let earlier = self.slots.replace(key, Some(slot));
+        let (place, earlier) = self.slots.insert(search, key, slot);
         match &earlier {
             Some(earlier) => self.totals.bytes -= len(&earlier.value),
             None => {
@@ -177,7 +231,7 @@ impl Buffer {
             }
         }
         if earlier.as_ref().is_none_or(|earlier| earlier.command < command) {
-            self.command.earlier.push((key.into(), earlier));
+            self.earlier.push((place, earlier));
         }
     }
 
@@ -203,96 +257,74 @@ impl Buffer {
 
     /// The keys that the finished commands of the current program have written, each with its slot before the program and now.
     pub(crate) fn program_writes(&self) -> impl Iterator<Item = (&[u8], Option<&Slot>, &Slot)> {
-        let of_single = self
-            .slots
-            .iter()
-            .take_while(|_| self.is_single)
-            .map(|(key, slot)| (&key[..], None, slot));
-        let of_round = self.program.earlier.iter();
-        of_single.chain(
-            of_round.filter_map(|(key, earlier)| {
-                Some((&key[..], earlier.as_ref(), self.slots.get(key)?))
-            }),
-        )
+        let of_single = self.slots.iter().take_while(|_| self.is_single);
+        let of_round =
+            self.earlier[..self.command.earlier].iter().filter_map(|(place, earlier)| {
+                self.slots.at(place).map(|(key, slot)| (key, earlier.as_ref(), slot))
+            });
+        of_single.map(|(key, slot)| (key, None, slot)).chain(of_round)
     }
 
     /// Whether the current command has written anything.
+    #[inline]
     pub(crate) fn has_command_written(&self) -> bool {
-        !self.command.earlier.is_empty() || self.messages.len() > self.command.messages
+        self.earlier.len() > self.command.earlier || self.messages.len() > self.command.messages
     }
 
     /// Keeps the writes of the current command, and begins the next command.
     #[inline]
     pub(crate) fn keep_command(&mut self) {
-        if !self.command.earlier.is_empty() {
+        if self.has_command_written() {
             self.pass_writes_to_program();
+            let (command, messages) = (self.command.command + 1, self.messages.len());
+            self.command =
+                Savepoint { command, totals: self.totals, messages, earlier: self.earlier.len() };
         }
-        self.command.command += 1;
-        (self.command.totals, self.command.messages) = (self.totals, self.messages.len());
     }
 
+    /// Forgets the earlier slots that only an undo of the current command would need.
     fn pass_writes_to_program(&mut self) {
         if self.is_single {
-            self.command.earlier.drain(..).for_each(|_| long::pause_if_due());
+            self.earlier.drain(..).for_each(|_| long::pause_if_due());
+        } else if self.command.earlier > 0 {
+            let first = self.program.command;
+            let is_of_program = |(_, earlier): &mut (Place, Option<Slot>)| {
+                earlier.as_ref().is_some_and(|earlier| earlier.command >= first)
+            };
+            self.earlier.extract_if(self.command.earlier.., is_of_program).for_each(drop);
         }
-        let first = self.program.command;
-        let is_first_write = |(_, earlier): &(Box<[u8]>, Option<Slot>)| {
-            earlier.as_ref().is_none_or(|earlier| earlier.command < first)
-        };
-        self.program.earlier.extend(self.command.earlier.drain(..).filter(is_first_write));
     }
 
     pub(crate) fn undo_command(&mut self) {
-        self.totals = self.command.restore(&mut self.slots, &mut self.messages);
-        self.bases.truncate(self.totals.bases);
+        self.restore(self.command);
     }
 
     /// Keeps the writes of the current program, and begins the next program.
+    #[inline]
     pub(crate) fn keep_program(&mut self) {
         self.keep_command();
-        self.program.earlier.clear();
-        self.program.command = self.command.command;
-        (self.program.totals, self.program.messages) = (self.totals, self.messages.len());
+        if self.program.command < self.command.command {
+            self.earlier.clear();
+            self.command.earlier = 0;
+            self.program = self.command;
+        }
     }
 
     pub(crate) fn undo_program(&mut self) {
         if self.is_single {
             return long::dispose(std::mem::replace(self, Self::single()));
         }
-        self.undo_command();
-        self.totals = self.program.restore(&mut self.slots, &mut self.messages);
-        self.bases.truncate(self.totals.bases);
-        self.keep_program();
+        self.restore(self.program);
+        self.command = self.program;
     }
 
-    /// The last state of each key, and then the messages in their order.
-    pub(crate) fn into_effects(self) -> impl Iterator<Item = Effect> {
-        let mut bases = self.bases;
-        let effect = move |(key, slot): (Bytes, Slot)| match slot.value {
-            Some(value) => {
-                let base = slot.base.and_then(|position| bases[position].take());
-                Some(match base.and_then(|base| Patch::between(&base, &value)) {
-                    Some(patch) => Effect::Patch { key, patch, due: slot.due },
-                    None => Effect::Put { key, value, due: slot.due },
-                })
-            }
-            // `WATCH` notices a key that has come and gone, but clients cannot watch a page.
-            None if slot.stored_len.is_some() || keys::is_name(&key) => {
-                Some(Effect::Delete { key })
-            }
-            None => None,
-        };
-        self.slots.into_sorted().filter_map(effect).chain(self.messages)
-    }
-}
-
-impl Savepoint {
-    fn restore(&mut self, slots: &mut KeyMap<Slot>, messages: &mut Vec<Effect>) -> Totals {
-        for (key, earlier) in self.earlier.drain(..) {
+    fn restore(&mut self, savepoint: Savepoint) {
+        for (place, earlier) in self.earlier.drain(savepoint.earlier..).rev() {
             long::pause_if_due();
-            slots.replace(&key, earlier);
+            self.slots.restore(place, earlier);
         }
-        messages.truncate(self.messages);
-        self.totals
+        self.messages.truncate(savepoint.messages);
+        self.bases.truncate(savepoint.totals.bases);
+        self.totals = savepoint.totals;
     }
 }

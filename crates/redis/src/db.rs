@@ -7,6 +7,7 @@ mod access;
 mod entry;
 mod limits;
 mod pages;
+mod warming;
 mod watch;
 
 use bytes::Bytes;
@@ -22,11 +23,14 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 pub use self::entry::Entry;
 pub(crate) use self::pages::{PageId, StoredPage};
+pub(crate) use self::warming::WARMED_NAMES_MAX;
+pub use self::warming::warm_requests;
 use crate::Leader;
 use crate::buffer::Buffer;
 use crate::collection::Series;
 use crate::cursors::{Pace, Position};
 use crate::error::{Error, Result};
+use crate::key_map::Search;
 use crate::leader::Moment;
 use crate::program_limits::{ITEM_BYTES, Mode};
 use crate::reply::Protocol;
@@ -37,10 +41,6 @@ const LIST_WORK: u64 = 300;
 const WRITE_WORK: u64 = 2_000;
 /// The most keys that one attempt of a program asks the disk for.
 const GUESSES_MAX: u32 = 1024;
-/// So many keys are loaded into the processor's cache together.
-pub(crate) const WARMED_NAMES_MAX: usize = 32;
-/// A longer argument is rarely a key.
-const WARMED_NAME_BYTES_MAX: usize = 256;
 
 /// The state of the program that runs.
 #[derive(Debug, Default)]
@@ -96,9 +96,11 @@ pub struct Db<'a> {
     /// Beyond this work, [`Self::spend`] takes its slow path.
     work_max: u64,
     pub(crate) running: Running,
-    /// The Ringfort key of the current access. It always begins with the hash tag of the database.
+    /// The Ringfort key of the current access. It always begins with the hash tag of the database and a separator.
     key: Vec<u8>,
     tag_len: usize,
+    /// What the buffer knew about that key when the key was read, which saves a write of the key a second search.
+    search: Option<Search>,
 }
 
 /// Keys with names.
@@ -223,28 +225,13 @@ impl Db<'_> {
         name.len() > keys::NAME_BYTES_MAX || self.store.prefetch(&self.key)
     }
 
-    /// Lets the processor load the keys of the first [`WARMED_NAMES_MAX`] names together. For one or two keys, that would gain nothing.
-    pub(crate) fn warm<'n>(&mut self, names: impl Iterator<Item = &'n Bytes>) {
-        let (mut distinct, mut count) = ([&[][..]; WARMED_NAMES_MAX], 0_usize);
-        for name in names.take(WARMED_NAMES_MAX).filter(|it| it.len() <= WARMED_NAME_BYTES_MAX) {
-            let previous = distinct[count.saturating_sub(1)];
-            // Different names mostly differ in their last byte.
-            if name.last() != previous.last() || name != previous {
-                (distinct[count], count) = (name, count + 1);
-            }
-        }
-        if count > 2 {
-            self.select(keys::NAMES, b"");
-            self.store.warm(&self.key, &distinct[..count]);
-        }
-    }
-
     /// Publishes a message when the round is applied. Returns the number of subscribers, as the caller's node has counted them. A
     /// script computes its channels here, so this node counts for the script.
     pub fn publish(&mut self, channel: &[u8], is_sharded: bool, message: Bytes) -> Result<u32> {
         self.select_name(channel, true)?;
         if is_sharded {
-            self.key = keys::shard_channel(self.number(), channel).into();
+            self.select(keys::INTERNAL, &[keys::SHARD_CHANNELS]);
+            self.key.extend_from_slice(channel);
         }
         self.check_write(message.len())?;
         self.spend(WRITE_WORK + message.len() as u64)?;
@@ -445,6 +432,7 @@ impl Db<'_> {
 }
 
 impl<'a> Db<'a> {
+    #[inline]
     pub(crate) fn new(
         store: &'a mut dyn Store,
         buffer: &'a mut Buffer,
@@ -455,9 +443,24 @@ impl<'a> Db<'a> {
     ) -> Self {
         buffer.hash_with(leader.hash_seed);
         let work_max = mode.work_max(&leader.limits);
-        let key = keys::tag(request.database);
-        let (tag_len, running) = (key.len(), Running::default());
-        Self { store, buffer, leader, request, moment, mode, work_max, running, key, tag_len }
+        let mut key = std::mem::take(&mut buffer.spare_key);
+        key.clear();
+        keys::write_tag(request.database, |bytes| key.extend_from_slice(bytes));
+        let (tag_len, running, search) = (key.len(), Running::default(), None);
+        key.push(keys::NAMES);
+        Self {
+            store,
+            buffer,
+            leader,
+            request,
+            moment,
+            mode,
+            work_max,
+            running,
+            key,
+            tag_len,
+            search,
+        }
     }
 
     /// Decides whether the further reads of the current command count as hits and misses.
@@ -474,5 +477,11 @@ impl<'a> Db<'a> {
     fn hash_of(&self, scope: Option<&[u8]>) -> u64 {
         let seed = u64::from(self.number()) << 1 | u64::from(scope.is_some());
         xxh3_64_with_seed(scope.unwrap_or_default(), seed)
+    }
+}
+
+impl Drop for Db<'_> {
+    fn drop(&mut self) {
+        self.buffer.spare_key = std::mem::take(&mut self.key);
     }
 }

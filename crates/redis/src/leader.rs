@@ -7,9 +7,10 @@ use ringfort_request::redis::Events;
 use ringfort_types::ShardTime;
 use ringfort_types::random::Random;
 
+use crate::buffer::Buffer;
 use crate::cursors::Cursors;
 use crate::program_limits::{ProgramLimits, out_of_memory, shared_bytes};
-use crate::{Error, ScriptHost};
+use crate::{Error, RoundEffects, ScriptHost};
 
 /// The times at which a round runs.
 #[derive(Clone, Copy, Debug)]
@@ -32,6 +33,8 @@ pub struct Leader {
     pub(crate) samplers: Vec<Random>,
     /// The seed with which rounds hash their keys.
     pub(crate) hash_seed: u64,
+    /// The empty buffer of the last round, whose memory the next round reuses.
+    pub(crate) spare_buffer: Option<Box<Buffer>>,
     /// The last reply to `TIME`, in microseconds of Unix time.
     last_unix_us: u64,
     /// The size at which a page of a collection is split. Only tests change it.
@@ -66,6 +69,7 @@ impl Leader {
             samplers: (0..=u8::MAX).map(|part| Random::new(seed).fork(part.into())).collect(),
             draws: Random::new(!seed),
             hash_seed: Random::new(seed).fork(1 << 8).next(),
+            spare_buffer: None,
             last_unix_us: 0,
             page_bytes: 1024,
             limits: ProgramLimits::default(),
@@ -85,6 +89,11 @@ impl Leader {
     /// Begins an attempt of a request. Attempts with the same `seed` choose the same elements, so they find what the disk has read.
     pub fn begin_attempt(&mut self, seed: &mut Option<u64>) {
         self.draws = Random::new(*seed.get_or_insert_with(|| self.random.next()));
+    }
+
+    /// Keeps the memory of a finished round for the next round, up to half a megabyte.
+    pub fn recycle(&mut self, effects: RoundEffects) {
+        self.spare_buffer.insert(effects.buffer).clear();
     }
 
     pub(crate) fn cursors(&self) -> MutexGuard<'_, Cursors> {

@@ -49,8 +49,9 @@ mod series;
 pub mod sweeper;
 pub mod testing;
 
+pub use buffer::RoundEffects;
 pub use commands::streams::changes as stream_changes;
-pub use db::{Db, Entry};
+pub use db::{Db, Entry, warm_requests};
 pub use error::{Error, Result};
 pub use help::command_docs;
 pub use leader::{Leader, Moment};

@@ -5,11 +5,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use prost::Message;
 use ringfort_request::redis::{
-    Activity, Call, Effect, Ending, Obstacle, Part, Program, ProgramIter, RedisAnswer,
-    RedisRequest, Shape, Store,
+    Activity, Call, Ending, Obstacle, Part, Program, ProgramIter, RedisAnswer, RedisRequest, Shape,
+    Store,
 };
 
-use crate::buffer::Buffer;
+use crate::buffer::{Buffer, RoundEffects};
 use crate::db::{Db, Running, WARMED_NAMES_MAX};
 use crate::draft::Draft;
 use crate::error::{Error, Result};
@@ -72,7 +72,7 @@ pub enum Admission {
 #[derive(Debug)]
 pub struct Round {
     moment: Moment,
-    buffer: Buffer,
+    buffer: Box<Buffer>,
     reply_bytes: usize,
     work: Duration,
     /// A program whose reply would make the answer to its request larger than this meets [`Obstacle::Answers`].
@@ -88,9 +88,19 @@ pub struct Round {
 impl Round {
     #[must_use]
     pub fn new(moment: Moment) -> Self {
+        Self::with_buffer(moment, Box::default())
+    }
+
+    /// Begins a round in the memory that the leader has [kept](Leader::recycle).
+    #[must_use]
+    pub fn reusing(moment: Moment, leader: &mut Leader) -> Self {
+        Self::with_buffer(moment, leader.spare_buffer.take().unwrap_or_default())
+    }
+
+    fn with_buffer(moment: Moment, buffer: Box<Buffer>) -> Self {
         Self {
             moment,
-            buffer: Buffer::default(),
+            buffer,
             reply_bytes: 0,
             work: Duration::ZERO,
             answer_bytes_max: usize::MAX,
@@ -255,16 +265,16 @@ impl Round {
         let result = db.unless_guessed(result);
         self.work += work_of(&db);
         match result {
-            Ok(_) => self.buffer.keep_program(),
-            Err(_) => self.buffer.undo_program(),
+            Ok(_) => db.buffer.keep_program(),
+            Err(_) => db.buffer.undo_program(),
         }
         result
     }
 
     /// The last state of each key that the programs have written, and then their messages.
     #[must_use]
-    pub fn into_effects(self) -> Vec<Effect> {
-        self.buffer.into_effects().collect()
+    pub fn finish(self) -> RoundEffects {
+        RoundEffects::new(self.buffer)
     }
 }
 

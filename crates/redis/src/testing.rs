@@ -213,10 +213,13 @@ impl Server {
             let empty_databases = empty.expect("a store in memory has no obstacles");
             return RedisAnswer { empty_databases, ..RedisAnswer::default() };
         }
-        let (mut round, admit) = (Round::new(self.moment()), &mut |_| Admission::Admit);
+        let mut round = Round::reusing(self.moment(), &mut self.leader);
         round.allows_long = self.allows_long;
-        let answer = round.run((&mut self.store, &mut self.leader), request, admit);
-        self.store.apply(round.into_effects());
+        let answer =
+            round.run((&mut self.store, &mut self.leader), request, &mut |_| Admission::Admit);
+        let effects = round.finish();
+        self.store.apply(effects.to_vec());
+        self.leader.recycle(effects);
         answer.unwrap_or_else(|obstacle| {
             assert_eq!(obstacle, Obstacle::Long, "a store in memory has no obstacles");
             self.execute_long(request).unwrap_or_else(|error| long::answer_with(&error.into()))
@@ -270,7 +273,7 @@ impl Server {
     ) -> crate::Result<T> {
         let mut round = Round::new(self.moment());
         let result = round.run_internal((&mut self.store, &mut self.leader), 0, work);
-        self.store.apply(round.into_effects());
+        self.store.apply(round.finish().to_vec());
         result
     }
 

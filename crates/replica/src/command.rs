@@ -38,7 +38,7 @@
 //!
 //! (n): n bytes, little endian. (v): a number in LEB128, at most 10 bytes. (v,…): that many bytes
 //! follow. The data key is the key under which the engine stores the value (see
-//! `docs/formats/command.md`), so that applying an entry copies nothing.
+//! `docs/formats/command.md`), so that applying an entry builds no key.
 //!
 //! `level` is the cluster's active feature level as the leader knew it. A replica that does not
 //! know the level stops, because its state could diverge. `events` are the flags of Redis's keyspace
@@ -48,7 +48,7 @@ use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::Message;
-use ringfort_request::redis::Events;
+use ringfort_request::redis::{Effects, Events};
 use ringfort_request::{
     Condition, Consume, Identity, MirrorStep, Operation, RestoreStep, ShardStep, Step, TxnStep,
 };
@@ -61,7 +61,7 @@ pub use crate::outages::Downtime;
 pub use crate::program::{Piece, ProgramAction, ProgramOwner, ProgramStep};
 pub use crate::quota_command::{CacheEviction, CountedRange, QuotaStep, Victim};
 pub use crate::recording::Record;
-pub use crate::round_command::{RememberedAnswer, Round};
+pub use crate::round_command::{LoggedEffects, RememberedAnswer, Round};
 use crate::varint::{put_bytes, put_varint};
 use crate::{round_command, txn_command};
 pub use read::{DecodeError, PayloadReader};
@@ -260,7 +260,7 @@ pub enum Command {
     /// Removes the oldest records of the history.
     Trim(Trimmed),
     /// The effects of Redis programs.
-    Round(Round),
+    Round(Round<LoggedEffects>),
     /// A step of a long Redis program.
     Program(ProgramStep),
     /// A step of quotas.
@@ -362,7 +362,7 @@ impl PayloadBuilder {
     }
 
     /// Adds a round of Redis programs.
-    pub fn round(&mut self, round: &Round) {
+    pub fn round(&mut self, round: &Round<impl Effects>) {
         let out = self.begin_command();
         out.put_u8(7);
         round_command::put(out, round);

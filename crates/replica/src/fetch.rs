@@ -8,13 +8,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use ringfort_engine::{Range, ScanControl, StorageEngine, Value};
-use ringfort_request::redis::Effect;
+use ringfort_request::redis::{EffectRef, Effects};
 use ringfort_request::{Change, ChangeKind, MirrorAction, MirrorShard, MirrorStep, Operation};
 use ringfort_types::{Entry, GroupId, Key, NamespaceId, ShardTime};
 
 use crate::command::{
-    Action, Command, CommandIdentity, CountedRange, MessageAction, PayloadReader, ProgramAction,
-    ProgramStep, QuotaStep, Round, SessionWrite,
+    Action, Command, CommandIdentity, CountedRange, LoggedEffects, MessageAction, PayloadReader,
+    ProgramAction, ProgramStep, QuotaStep, Round, SessionWrite,
 };
 use crate::machine::{Machine, decode_page};
 use crate::program::{ProgramPhase, ProgramRecord};
@@ -169,19 +169,21 @@ impl<'a> Fetcher<'a> {
     }
 
     /// Adds what a round of Redis programs replaces.
-    fn round(&mut self, group: GroupId, round: Round) {
-        for effect in round.effects {
+    fn round(&mut self, group: GroupId, round: &Round<LoggedEffects>) {
+        for effect in round.effects.each() {
+            let key = || round.effects.slice(effect.key());
             match effect {
-                Effect::Put { key, .. } | Effect::Delete { key } => self.key(group, key, false),
-                Effect::Patch { key, patch, .. } => {
+                EffectRef::Put { .. } | EffectRef::Delete { .. } => self.key(group, key(), false),
+                EffectRef::Patch { patch, .. } => {
                     self.rewritten_bytes += patch.len;
-                    self.key(group, key, true);
+                    self.key(group, key(), true);
                 }
-                Effect::Publish { .. } => {}
+                EffectRef::Publish { .. } => {}
             }
         }
-        for answer in round.answers {
-            self.key(group, layout::redis_session_key(answer.session), true);
+        for answer in &round.answers {
+            let key = layout::redis_session_key(answer.session);
+            self.key(group, Bytes::copy_from_slice(&key), true);
         }
     }
 
@@ -206,7 +208,7 @@ impl<'a> Fetcher<'a> {
             _ => None,
         };
         if let Some(round) = encoded.and_then(|mut it| round_command::read(&mut it)) {
-            self.round(group, round);
+            self.round(group, &round);
         }
     }
 
@@ -373,7 +375,7 @@ pub(crate) fn fetch_entries(
                     });
                     fetcher.operations(group, &command.identity, keys);
                 }
-                Command::Round(round) => fetcher.round(group, round),
+                Command::Round(round) => fetcher.round(group, &round),
                 Command::Program(step) => {
                     let record = machine.programs.by_id.get(&step.id);
                     fetcher.program(group, step, record);

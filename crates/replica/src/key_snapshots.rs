@@ -18,7 +18,7 @@ use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use bytes::Bytes;
-use ringfort_engine::{EngineError, StorageEngine, WriteOperation};
+use ringfort_engine::{EngineError, StorageEngine, WriteOperation, WriteOperations};
 use ringfort_types::{GroupId, ShardTime, Version};
 
 use crate::layout::{DATA_PREFIX_BYTES, Head};
@@ -96,7 +96,7 @@ impl KeySnapshots {
         &mut self,
         engine: &dyn StorageEngine,
         group: GroupId,
-        batch: &[WriteOperation],
+        batch: &WriteOperations,
     ) -> Result<(), EngineError> {
         for weak in std::mem::take(self.0.get_mut()) {
             let Some(state) = weak.upgrade() else { continue };
@@ -120,11 +120,11 @@ impl State {
         &mut self,
         engine: &dyn StorageEngine,
         group: GroupId,
-        batch: &[WriteOperation],
+        batch: &WriteOperations,
     ) -> Result<bool, EngineError> {
-        for operation in batch {
+        for operation in batch.iter() {
             let (WriteOperation::Put { key, .. } | WriteOperation::Delete { key }) = operation;
-            if !self.rest.contains(key) {
+            if !(&self.rest.start[..]..&self.rest.end[..]).contains(&key) {
                 continue;
             }
             let is_old = |(head, _): &(Head, usize)| head.version <= self.revision;
@@ -137,7 +137,6 @@ impl State {
             if let Some((Head { due, .. }, _)) = old
                 && due.is_none_or(|due| due > self.time)
             {
-                // The key of an operation may share the memory of a whole entry.
                 let key = Bytes::copy_from_slice(&key[DATA_PREFIX_BYTES..]);
                 self.displaced_bytes += DISPLACED_BYTES + key.len();
                 self.displaced.push_back((key, due.map(|due| due.millis_since(self.time))));

@@ -122,9 +122,11 @@ pub(crate) fn namespace_of(data_key: &[u8]) -> NamespaceId {
 }
 
 /// Appends the data key for a client's key.
+#[inline]
 pub(crate) fn put_data_key(out: &mut impl BufMut, namespace: NamespaceId, key: &[u8]) {
-    out.put_u8(DATA);
-    out.put_u32(namespace.0);
+    let mut prefix = [DATA; DATA_PREFIX_BYTES];
+    prefix[1..].copy_from_slice(&namespace.0.to_be_bytes());
+    out.put_slice(&prefix);
     out.put_slice(key);
 }
 
@@ -152,17 +154,21 @@ pub(crate) struct Head {
 
 impl Head {
     pub(crate) fn encode(self) -> Bytes {
-        let mut out = [0; HEAD_BYTES_MAX];
+        Bytes::copy_from_slice(self.encode_into(&mut [0; HEAD_BYTES_MAX]))
+    }
+
+    /// Encodes the header in `out`, and returns the part of `out` that it takes.
+    #[inline]
+    pub(crate) fn encode_into(self, out: &mut [u8; HEAD_BYTES_MAX]) -> &[u8] {
+        out[0] = if self.due.is_some() { FLAG_TTL } else { 0 };
         out[1..9].copy_from_slice(&self.version.0.to_le_bytes());
-        let Some(due) = self.due else {
-            return Bytes::copy_from_slice(&out[..9]);
-        };
-        out[0] = FLAG_TTL;
+        let Some(due) = self.due else { return &out[..9] };
         out[9..].copy_from_slice(&due.0.to_le_bytes());
-        Bytes::copy_from_slice(&out)
+        out
     }
 
     /// Reads the header of a stored value and returns its length. `None` if it is malformed.
+    #[inline]
     pub(crate) fn decode(stored: &[u8]) -> Option<(Self, usize)> {
         let (flags, rest) = stored.split_first()?;
         let (version, rest) = rest.split_first_chunk()?;
@@ -253,8 +259,11 @@ pub(crate) fn is_session_key(key: &[u8]) -> bool {
 }
 
 /// The key of a session of Redis connections. No user has a name with a zero byte.
-pub(crate) fn redis_session_key(session: SessionId) -> Bytes {
-    session_key(session, REDIS_PRINCIPAL)
+pub(crate) fn redis_session_key(session: SessionId) -> [u8; 9 + REDIS_PRINCIPAL.len()] {
+    let mut key = [SESSION; _];
+    key[1..9].copy_from_slice(&session.0.to_be_bytes());
+    key[9..].copy_from_slice(REDIS_PRINCIPAL);
+    key
 }
 
 /// Whether the key of a session's record belongs to Redis connections.

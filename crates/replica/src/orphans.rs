@@ -82,10 +82,24 @@ impl Orphans {
     #[inline]
     pub(crate) fn note(&mut self, key: &[u8], old: Option<(usize, &[u8])>, new: Option<&[u8]>) {
         let Some((database, rest)) = keys::split(key) else { return };
-        // Most writes overwrite a page, which changes no tree's owner.
-        if old.is_some() && new.is_some() && rest.starts_with(&[keys::INTERNAL, keys::PAGES]) {
-            return;
+        let has_marker = |value: &[u8]| value.starts_with(keys::MARKER);
+        // Most writes concern a string or overwrite a page, which changes no tree's owner.
+        let may_change_owner = match rest {
+            [keys::INTERNAL, keys::PAGES, ..] => old.is_none() || new.is_none(),
+            _ => old.is_some_and(|(_, value)| has_marker(value)) || new.is_some_and(has_marker),
+        };
+        if may_change_owner {
+            self.note_change(database, key, old, new);
         }
+    }
+
+    fn note_change(
+        &mut self,
+        database: u32,
+        key: &[u8],
+        old: Option<(usize, &[u8])>,
+        new: Option<&[u8]>,
+    ) {
         if let Some((_, id, is_root)) = keys::page_of(key) {
             let tree = TreeId { database, id };
             let owed = self.owed_pages + 2 * usize::from(old.is_none());

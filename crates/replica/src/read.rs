@@ -103,10 +103,7 @@ pub(crate) fn due(
 }
 
 fn found(head: &Head, stored: Value<'_>, len: usize, now: ShardTime) -> Found {
-    let value = match stored {
-        Value::Borrowed(bytes) => Bytes::copy_from_slice(&bytes[len..]),
-        Value::Shared(bytes) => bytes.slice(len..),
-    };
+    let value = stored.into_bytes_from(len);
     let ttl_ms = head.due.map(|due| due.millis_since(now));
     Found { version: head.version, value, ttl_ms }
 }

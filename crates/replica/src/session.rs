@@ -7,7 +7,8 @@
 //! answers   { position(2)  length(4)  remembered }…
 //! ```
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::{Buf, BufMut, BytesMut};
+use ringfort_engine::Value;
 use ringfort_types::ShardTime;
 
 /// Longer answers have a record of their own, so that other writes do not copy them.
@@ -78,10 +79,23 @@ impl<'a> Session<'a> {
     /// Encodes it with the requests that `keeps` chooses, and then one more.
     pub(crate) fn encode(
         self,
+        keeps: impl FnMut(OpenRequest<'a>) -> bool,
+        added: Option<OpenRequest<'_>>,
+    ) -> Value<'static> {
+        let mut out = Vec::new();
+        self.encode_into(&mut out, keeps, added);
+        Value::Shared(out.into())
+    }
+
+    /// Like [`Self::encode`], but replaces the content of `out`.
+    pub(crate) fn encode_into(
+        self,
+        out: &mut Vec<u8>,
         mut keeps: impl FnMut(OpenRequest<'a>) -> bool,
         added: Option<OpenRequest<'_>>,
-    ) -> Bytes {
-        let mut out = Vec::with_capacity(
+    ) {
+        out.clear();
+        out.reserve(
             SESSION_HEAD_BYTES + self.requests.len() + REQUEST_HEAD_BYTES + INLINE_BYTES_MAX,
         );
         out.put_u64_le(self.lowest_open);
@@ -100,7 +114,6 @@ impl<'a> Session<'a> {
             out.put_u32_le(length(request.len));
             out.put_slice(request.inline.unwrap_or_default());
         }
-        out.into()
     }
 }
 

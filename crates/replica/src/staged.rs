@@ -3,33 +3,37 @@
 
 use bytes::Bytes;
 use hashbrown::HashTable;
-use ringfort_engine::{EngineError, StorageEngine, Value, ValueHead, WriteOperation};
+use ringfort_engine::{
+    EngineError, PackedOperation, StorageEngine, Value, ValueHead, WriteOperations,
+};
 use ringfort_types::GroupId;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// Capacity that is kept from one batch to the next.
-const OPERATIONS_KEPT_MAX: usize = 16;
+/// The memory of the changes that is kept from one batch to the next. A node may have many shards.
+const KEPT_BYTES_MAX: usize = 2048;
+/// The index is kept if it has space for at most this many changes, or for four times as many as the last batch had.
+const KEPT_POSITIONS_MIN: usize = 64;
 
 /// The changes so far, at most one for each key.
 #[derive(Debug)]
 pub(crate) struct StagedWrites {
-    operations: Vec<WriteOperation>,
+    operations: WriteOperations,
     /// The hash of each key, with its position in `operations`. It is used only for lookups, so no result depends on its order.
     positions: HashTable<(u64, usize)>,
     hash_seed: u64,
-    /// The number of changes in the previous batch.
-    expected: usize,
-    /// The number of changes when the savepoint was created, if there is one.
-    savepoint: Option<usize>,
+    /// The size of the previous batch, if its memory was not kept.
+    expected: Option<(usize, usize)>,
+    /// The size of the changes when the savepoint was created, if there is one.
+    savepoint: Option<(usize, usize)>,
     /// Changes from before the savepoint that were replaced since.
-    replaced: Vec<(usize, WriteOperation)>,
+    replaced: Vec<(usize, PackedOperation)>,
 }
 
 /// The value of a key.
 #[derive(Clone, Debug)]
 pub(crate) enum StoredValue<'a> {
     /// A staged value, as its head and its body.
-    Staged(&'a Bytes, &'a Bytes),
+    Staged(Value<'a>, Value<'a>),
     /// A value in the engine.
     Engine(Value<'a>),
 }
@@ -37,10 +41,14 @@ pub(crate) enum StoredValue<'a> {
 impl StoredValue<'_> {
     /// The first part, or the whole value.
     pub(crate) fn head(&self) -> &[u8] {
-        match self {
-            Self::Staged(head, _) => head,
-            Self::Engine(value) => value,
-        }
+        let (Self::Staged(head, _) | Self::Engine(head)) = self;
+        head
+    }
+
+    /// Like [`Self::head`], as bytes that do not borrow from the store.
+    pub(crate) fn into_head(self) -> Bytes {
+        let (Self::Staged(head, _) | Self::Engine(head)) = self;
+        head.into_bytes()
     }
 
     /// Like [`Self::body`], without a copy.
@@ -54,8 +62,8 @@ impl StoredValue<'_> {
     /// The value without its first `head_len` bytes.
     pub(crate) fn body(&self, head_len: usize) -> Bytes {
         match self {
-            Self::Staged(_, body) => (*body).clone(),
-            Self::Engine(value) => Bytes::copy_from_slice(&value[head_len..]),
+            Self::Staged(_, body) => body.clone().into_bytes(),
+            Self::Engine(value) => value.clone().into_bytes_from(head_len),
         }
     }
 }
@@ -73,55 +81,73 @@ impl StagedWrites {
     }
 
     /// The keys that are set or removed.
-    pub(crate) fn keys(&self) -> impl Iterator<Item = &Bytes> {
-        self.operations.iter().map(key_of)
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &[u8]> {
+        (0..self.operations.len()).map(|position| self.operations.key(position))
     }
 
     /// Sets a key.
-    pub(crate) fn put(&mut self, key: Bytes, head: Bytes, body: Bytes) {
-        self.stage(WriteOperation::Put { key, head, body });
+    pub(crate) fn put(&mut self, key: impl AsRef<[u8]>, head: Bytes, body: Bytes) {
+        self.stage(key.as_ref(), Some([head, body].map(Value::Shared)));
     }
 
     /// Removes a key.
-    pub(crate) fn delete(&mut self, key: Bytes) {
-        self.stage(WriteOperation::Delete { key });
+    pub(crate) fn delete(&mut self, key: impl AsRef<[u8]>) {
+        self.stage(key.as_ref(), None);
+    }
+
+    /// Sets a key to a head and a body, or else removes the key.
+    pub(crate) fn stage(&mut self, key: &[u8], value: Option<[Value<'_>; 2]>) {
+        if let Some((count, bytes)) = self.expected.take() {
+            self.operations = WriteOperations::with_capacity((count * 3 / 2, bytes * 3 / 2));
+        }
+        let (next, hash) = (self.operations.len(), xxh3_64_with_seed(key, self.hash_seed));
+        let is_same = |it: &(u64, usize)| it.0 == hash && self.operations.key(it.1) == key;
+        let (_, position) =
+            *self.positions.entry(hash, is_same, |(hash, _)| *hash).or_insert((hash, next)).get();
+        self.operations.push(key, value);
+        if position < next {
+            let old = self.operations.replace_with_last(position);
+            if self.savepoint.is_some_and(|(count, _)| position < count) {
+                self.replaced.push((position, old));
+            }
+        }
     }
 
     /// The value of a key, including staged changes.
+    #[inline]
     pub(crate) fn get<'a>(
         &'a self,
         engine: &'a dyn StorageEngine,
         group: GroupId,
         key: &[u8],
     ) -> Result<Option<StoredValue<'a>>, EngineError> {
-        if let Some(staged) = self.find(key) {
-            return Ok(match staged {
-                WriteOperation::Put { head, body, .. } => Some(StoredValue::Staged(head, body)),
-                WriteOperation::Delete { .. } => None,
-            });
-        }
-        Ok(engine.get(group, key)?.map(StoredValue::Engine))
+        Ok(match self.find(key) {
+            Some(position) => {
+                self.operations.value(position).map(|[head, body]| StoredValue::Staged(head, body))
+            }
+            None => engine.get(group, key)?.map(StoredValue::Engine),
+        })
     }
 
     /// Like [`StagedWrites::get`] without the value: the head of its first part, and its whole length.
+    #[inline]
     pub(crate) fn head(
         &self,
         engine: &dyn StorageEngine,
         group: GroupId,
         key: &[u8],
     ) -> Result<Option<(ValueHead, usize)>, EngineError> {
+        let of_parts =
+            |[head, body]: [Value<'_>; 2]| (ValueHead::of(&head), head.len() + body.len());
         Ok(match self.find(key) {
-            Some(WriteOperation::Put { head, body, .. }) => {
-                Some((ValueHead::of(head), head.len() + body.len()))
-            }
-            Some(WriteOperation::Delete { .. }) => None,
+            Some(position) => self.operations.value(position).map(of_parts),
             None => engine.head(group, key)?.map(|head| (head, head.value_len())),
         })
     }
 
     /// Creates a savepoint. There must be none.
     pub(crate) fn open_savepoint(&mut self) {
-        self.savepoint = Some(self.operations.len());
+        self.savepoint = Some(self.operations.size());
     }
 
     pub(crate) fn has_savepoint(&self) -> bool {
@@ -136,66 +162,45 @@ impl StagedWrites {
 
     /// Undoes the changes since the savepoint, and removes it.
     pub(crate) fn rollback(&mut self) {
-        let Some(savepoint) = self.savepoint.take() else { return };
-        for (position, operation) in (savepoint..).zip(self.operations.drain(savepoint..)) {
-            let hash = xxh3_64_with_seed(key_of(&operation), self.hash_seed);
+        let Some(size @ (count, _)) = self.savepoint.take() else { return };
+        for position in count..self.operations.len() {
+            let hash = xxh3_64_with_seed(self.operations.key(position), self.hash_seed);
             if let Ok(entry) = self.positions.find_entry(hash, |(_, at)| *at == position) {
                 entry.remove();
             }
         }
         for (position, operation) in self.replaced.drain(..).rev() {
-            self.operations[position] = operation;
+            self.operations.restore(position, operation);
         }
+        self.operations.truncate(size);
     }
 
     /// Returns all changes, to be written.
-    pub(crate) fn take(&mut self) -> Vec<WriteOperation> {
+    pub(crate) fn take(&mut self) -> WriteOperations {
         self.positions.clear();
+        if self.positions.capacity() > KEPT_POSITIONS_MIN.max(4 * self.operations.len()) {
+            self.positions = HashTable::with_capacity(self.operations.len());
+        }
         self.replaced.clear();
         std::mem::take(&mut self.operations)
     }
 
-    /// Returns the vector of [`StagedWrites::take`], so that its capacity is reused.
-    pub(crate) fn recycle(&mut self, mut operations: Vec<WriteOperation>) {
-        self.expected = operations.len();
-        operations.clear();
-        if operations.capacity() <= OPERATIONS_KEPT_MAX {
+    /// Returns the list of [`StagedWrites::take`], so that its memory or at least its size is reused.
+    pub(crate) fn recycle(&mut self, mut operations: WriteOperations) {
+        let is_small = operations.allocated_bytes() <= KEPT_BYTES_MAX;
+        self.expected = (!is_small).then(|| operations.size());
+        if is_small {
+            operations.truncate((0, 0));
             self.operations = operations;
         }
     }
 
-    fn find(&self, key: &[u8]) -> Option<&WriteOperation> {
+    fn find(&self, key: &[u8]) -> Option<usize> {
         if self.operations.is_empty() {
             return None;
         }
-        let is_same = |(_, position): &(u64, usize)| key_of(&self.operations[*position]) == key;
-        let (_, position) = self.positions.find(xxh3_64_with_seed(key, self.hash_seed), is_same)?;
-        Some(&self.operations[*position])
-    }
-
-    fn stage(&mut self, operation: WriteOperation) {
-        let (next, key) = (self.operations.len(), key_of(&operation));
-        if next == 0 {
-            self.operations.reserve(self.expected + self.expected / 2);
-        }
         let hash = xxh3_64_with_seed(key, self.hash_seed);
-        let is_same = |(_, position): &(u64, usize)| key_of(&self.operations[*position]) == key;
-        let (_, position) =
-            *self.positions.entry(hash, is_same, |(hash, _)| *hash).or_insert((hash, next)).get();
-        match self.operations.get_mut(position) {
-            Some(slot) => {
-                let old = std::mem::replace(slot, operation);
-                if self.savepoint.is_some_and(|savepoint| position < savepoint) {
-                    self.replaced.push((position, old));
-                }
-            }
-            None => self.operations.push(operation),
-        }
-    }
-}
-
-fn key_of(operation: &WriteOperation) -> &Bytes {
-    match operation {
-        WriteOperation::Put { key, .. } | WriteOperation::Delete { key } => key,
+        let is_same = |it: &(u64, usize)| it.0 == hash && self.operations.key(it.1) == key;
+        self.positions.find(hash, is_same).map(|(_, position)| *position)
     }
 }

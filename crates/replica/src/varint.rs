@@ -1,17 +1,22 @@
 //! Numbers in LEB128, and bytes with their length before them, as commands and locks encode them.
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
 use prost::encoding::{decode_varint, encode_varint};
 
 use crate::layout::DATA_PREFIX_BYTES;
 
+#[inline]
 pub(crate) fn put_bytes(out: &mut BytesMut, bytes: &[u8]) {
     put_varint(out, bytes.len() as u64);
-    out.put_slice(bytes);
+    out.extend_from_slice(bytes);
 }
 
+#[inline(always)]
 pub(crate) fn put_varint(out: &mut BytesMut, value: u64) {
-    encode_varint(value, out);
+    match u8::try_from(value) {
+        Ok(byte @ ..0x80) => out.extend_from_slice(&[byte]),
+        _ => encode_varint(value, out),
+    }
 }
 
 pub(crate) fn read_data_key(rest: &mut Bytes) -> Option<Bytes> {
@@ -32,4 +37,13 @@ pub(crate) fn read_bytes(rest: &mut Bytes) -> Option<Bytes> {
 
 pub(crate) fn read_varint(rest: &mut Bytes) -> Option<u64> {
     decode_varint(rest).ok()
+}
+
+/// Like [`read_varint`], for borrowed bytes.
+#[inline(always)]
+pub(crate) fn take_varint(rest: &mut &[u8]) -> Option<u64> {
+    match rest.first()? {
+        ..0x80 => rest.split_off_first().map(|byte| u64::from(*byte)),
+        _ => decode_varint(rest).ok(),
+    }
 }

@@ -39,10 +39,7 @@ pub fn put(number: u64, value: &Bytes, index: u64) -> WriteBatch {
         head: value.slice(..9),
         body: value.slice(9..),
     };
-    WriteBatch {
-        operations: vec![operation],
-        applied: Applied { index: Index(index), term: Term(1) },
-    }
+    WriteBatch::new([operation], Applied { index: Index(index), term: Term(1) })
 }
 
 /// An engine with empty stores.

@@ -8,7 +8,7 @@
 //! ```
 //!
 //! Invariants:
-//! - `records` and `index` have the same keys.
+//! - `records` and `index` have the same keys between two batches.
 //! - A record never changes while a snapshot is open, so snapshots can share it.
 //! - `history` has each record that was written by batch `w`, superseded by batch `u`, and is
 //!   needed by a view: a view taken after batch `S`, with `w <= S < u`, that has not passed its
@@ -21,9 +21,13 @@ use ringfort_types::{Applied, GroupId};
 
 use super::history::History;
 use super::view::View;
+use crate::batch::{WriteBatch, WriteOperation};
 use crate::records::{IndexBuilder, KeyHasher, OrderedIndex, PointTable, Record, Sequence};
-use crate::store::{Range, ScanControl, SnapshotId, StoreSize, WriteBatch, WriteOperation};
+use crate::store::{Range, ScanControl, SnapshotId, StoreSize};
 use crate::stream::StreamHeader;
+
+/// A longer key is loaded only when it is read.
+const WARMED_KEY_BYTES_MAX: usize = 256;
 
 /// The content of one store since it was created, loaded or installed.
 pub(super) struct Content {
@@ -55,31 +59,60 @@ impl Content {
     }
 
     /// Returns the record of a key.
+    #[inline]
     pub(super) fn find(&self, key: &[u8]) -> Option<&Record> {
         self.records.find(self.hasher.hash(key), key)
     }
 
-    pub(super) fn warm(&self, keys: &[&[u8]]) {
-        self.records.warm(&Vec::from_iter(keys.iter().map(|key| self.hasher.hash(key))));
+    /// See [`StorageEngine::warm`](crate::StorageEngine::warm).
+    pub(super) fn warm(&self, prefix: &[u8], rests: &mut dyn Iterator<Item = &[u8]>) {
+        if prefix.is_empty() {
+            return self.records.warm(rests.map(|key| self.hasher.hash(key)));
+        }
+        let mut joined = [0; WARMED_KEY_BYTES_MAX];
+        let Some(start) = joined.get_mut(..prefix.len()) else { return };
+        start.copy_from_slice(prefix);
+        self.records.warm(rests.filter_map(|rest| {
+            let key = joined.get_mut(..prefix.len() + rest.len())?;
+            key[prefix.len()..].copy_from_slice(rest);
+            Some(self.hasher.hash(key))
+        }));
     }
 
     /// Applies a batch.
     pub(super) fn write(&mut self, batch: &WriteBatch, scratch: &mut Vec<u8>) {
         self.sequence = self.sequence.next();
-        for operation in &batch.operations {
+        // The last deleted key, which is still in the index. The next new key can often take its place there, as the next answer of a
+        // session does.
+        let mut deleted = None;
+        for operation in batch.operations.iter() {
             match operation {
                 WriteOperation::Put { key, head, body } if self.overwrite(key, [head, body]) => {}
                 WriteOperation::Put { key, head, body } => {
-                    let record = Record::new(self.sequence, key, [head, body], scratch);
-                    self.put(key, record);
+                    if self.put(Record::new(self.sequence, key, [head, body], scratch)) {
+                        match deleted.take() {
+                            Some(old) => self.index.replace(old, key),
+                            None => self.index.insert(key),
+                        }
+                    }
                 }
-                WriteOperation::Delete { key } => self.delete(key),
+                WriteOperation::Delete { key } => {
+                    if self.delete(key)
+                        && let Some(earlier) = deleted.replace(key)
+                    {
+                        self.index.remove(earlier);
+                    }
+                }
             }
+        }
+        if let Some(key) = deleted {
+            self.index.remove(key);
         }
         self.applied = batch.applied;
     }
 
     /// Reuses a record if that is possible. A new record would mostly be memory that the processor has not cached.
+    #[inline]
     fn overwrite(&mut self, key: &[u8], value: [&[u8]; 2]) -> bool {
         self.views.is_empty()
             && self
@@ -88,22 +121,23 @@ impl Content {
                 .is_some_and(|it| it.overwrite(self.sequence, value))
     }
 
-    fn put(&mut self, key: &[u8], record: Record) {
+    /// Returns whether the key is new. The caller then has to add it to the index.
+    fn put(&mut self, record: Record) -> bool {
         self.size.bytes += record.joined().len() as u64;
-        if let Some(old) = self.records.put(record, &self.hasher) {
-            self.supersede(old);
-        } else {
-            self.index.insert(key);
+        let Some(old) = self.records.put(record, &self.hasher) else {
             self.size.keys += 1;
-        }
+            return true;
+        };
+        self.supersede(old);
+        false
     }
 
-    fn delete(&mut self, key: &[u8]) {
-        if let Some(old) = self.records.remove(key, &self.hasher) {
-            self.index.remove(key);
-            self.size.keys -= 1;
-            self.supersede(old);
-        }
+    /// Returns whether the key existed. The caller then has to remove it from the index.
+    fn delete(&mut self, key: &[u8]) -> bool {
+        let Some(old) = self.records.remove(key, &self.hasher) else { return false };
+        self.size.keys -= 1;
+        self.supersede(old);
+        true
     }
 
     /// Keeps a replaced or deleted record if a snapshot still needs it.

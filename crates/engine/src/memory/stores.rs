@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use hashbrown::HashTable;
 use ringfort_types::{Applied, GroupId};
 
 use super::content::Content;
@@ -29,7 +30,8 @@ impl Store {
 /// Stores by group, and the group of each snapshot.
 pub(super) struct Stores {
     hasher: Arc<KeyHasher>,
-    stores: BTreeMap<GroupId, Store>,
+    /// Each read and write looks its store up here. No result depends on the order of this table.
+    stores: HashTable<Store>,
     snapshots: BTreeMap<SnapshotId, GroupId>,
     snapshots_made: u64,
 }
@@ -38,7 +40,7 @@ impl Stores {
     pub(super) fn new(hasher: KeyHasher) -> Self {
         Self {
             hasher: Arc::new(hasher),
-            stores: BTreeMap::new(),
+            stores: HashTable::new(),
             snapshots: BTreeMap::new(),
             snapshots_made: 0,
         }
@@ -50,7 +52,7 @@ impl Stores {
 
     /// Checks that a group has no store yet.
     pub(super) fn check_absent(&self, group: GroupId) -> Result<(), EngineError> {
-        match self.stores.contains_key(&group) {
+        match self.get(group).is_ok() {
             true => Err(EngineError::StoreExists(group)),
             false => Ok(()),
         }
@@ -59,24 +61,27 @@ impl Stores {
     /// Adds a store for a group without one.
     pub(super) fn add(&mut self, content: Content, file: Option<Generation>) {
         let store = Store { replaced: Vec::new(), files: file.into_iter().collect(), content };
-        let before = self.stores.insert(store.content.group, store);
-        assert!(before.is_none(), "the group has no store");
+        let group = store.content.group;
+        assert!(self.get(group).is_err(), "the group has no store");
+        self.stores.insert_unique(hash_of(group), store, |store| hash_of(store.content.group));
     }
 
     /// Removes a store with its snapshots.
     pub(super) fn remove(&mut self, group: GroupId) -> Option<Store> {
         self.snapshots.retain(|_, of| *of != group);
-        self.stores.remove(&group)
+        let found = self.stores.find_entry(hash_of(group), |store| store.content.group == group);
+        Some(found.ok()?.remove().0)
     }
 
     #[inline]
     pub(super) fn get(&self, group: GroupId) -> Result<&Store, EngineError> {
-        self.stores.get(&group).ok_or(EngineError::NoStore(group))
+        let store = self.stores.find(hash_of(group), |store| store.content.group == group);
+        store.ok_or(EngineError::NoStore(group))
     }
 
     #[inline]
     pub(super) fn get_mut(&mut self, group: GroupId) -> Result<&mut Store, EngineError> {
-        let store = self.stores.get_mut(&group);
+        let store = self.stores.find_mut(hash_of(group), |store| store.content.group == group);
         store.ok_or(EngineError::NoStore(group))
     }
 
@@ -122,7 +127,7 @@ impl Stores {
         let Some(group) = self.snapshots.remove(&id) else {
             return;
         };
-        let Some(store) = self.stores.get_mut(&group) else {
+        let Ok(store) = self.get_mut(group) else {
             return;
         };
         for content in store.contents() {
@@ -138,9 +143,15 @@ impl Stores {
 
     /// Number of records that are kept only for snapshots.
     pub(super) fn records_superseded(&self) -> u64 {
-        let stores = self.stores.values();
+        let stores = self.stores.iter();
         let contents =
             stores.flat_map(|store| std::iter::once(&store.content).chain(&store.replaced));
         contents.map(|content| content.history.len()).sum()
     }
+}
+
+/// Spreads consecutive ids over all bits (Fibonacci hashing). Clients cannot choose the ids of groups.
+#[inline]
+fn hash_of(group: GroupId) -> u64 {
+    u64::from(group.0).wrapping_mul(0x9e37_79b9_7f4a_7c15)
 }

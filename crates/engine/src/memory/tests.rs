@@ -9,7 +9,7 @@ mod power;
 use ringfort_types::Index;
 
 use super::*;
-use crate::store::WriteOperation;
+use crate::batch::WriteOperation;
 use crate::suite::{self, Differential, Harness, MemoryDisk};
 
 fn engine() -> MemoryEngine {
@@ -45,7 +45,7 @@ fn superseded_records_are_kept_only_until_snapshots_have_read_them() {
     let mut write = |engine: &mut MemoryEngine, operations: Vec<WriteOperation>| {
         index += 1;
         let applied = Applied { index: Index(index), ..Applied::default() };
-        engine.write(group, &WriteBatch { operations, applied }).unwrap();
+        engine.write(group, &WriteBatch::new(operations, applied)).unwrap();
     };
     let put_all = || -> Vec<_> {
         let put = |number: u8| WriteOperation::Put {

@@ -137,6 +137,16 @@ impl Block {
         }
     }
 
+    /// Overwrites a key with a larger key of the same length, if the next key of the block is larger still. Returns whether it has done so.
+    pub(crate) fn raise(&mut self, old: &[u8], new: &[u8]) -> bool {
+        let Ok(position) = self.search(old) else { return false };
+        let (start, fits) = (self.start(position), self.get(position + 1) > Some(new));
+        if fits {
+            self.bytes[start..start + old.len()].copy_from_slice(new);
+        }
+        fits
+    }
+
     /// Appends a key that is larger than all others.
     pub(crate) fn push(&mut self, key: &[u8]) {
         self.bytes.extend_from_slice(key);

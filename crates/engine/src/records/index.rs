@@ -73,6 +73,16 @@ impl OrderedIndex {
         }
     }
 
+    /// Removes a key that exists, and inserts one that does not exist then. If the new key is as long as the old key and directly follows
+    /// it, no other key has to move.
+    pub(crate) fn replace(&mut self, old: &[u8], new: &[u8]) {
+        let may_follow = old.len() == new.len() && old < new;
+        if !(may_follow && self.block_mut(old).is_some_and(|block| block.raise(old, new))) {
+            self.remove(old);
+            self.insert(new);
+        }
+    }
+
     /// Iterates over keys from a bound on, in order.
     pub(crate) fn range(&self, from: Bound<&[u8]>) -> Keys<'_> {
         let start = match from {

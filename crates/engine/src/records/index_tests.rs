@@ -67,6 +67,28 @@ fn keys_of_maximum_length_are_supported() {
     assert_eq!(all(&index).len(), 5);
 }
 
+#[test]
+fn a_key_is_replaced_wherever_the_new_key_belongs() {
+    let mut model =
+        BTreeSet::from_iter((0..3000_u32).map(|number| (4 * number).to_be_bytes().to_vec()));
+    let mut index = OrderedIndex::default();
+    model.iter().for_each(|key| index.insert(key));
+    for number in (1..3000_u32).rev() {
+        let old = (4 * number).to_be_bytes().to_vec();
+        let new = match number % 5 {
+            0 => old.clone(),
+            1 => (4 * number + 1).to_be_bytes().to_vec(),
+            2 => (4 * number + 10).to_be_bytes().to_vec(),
+            3 => (4 * number - 1).to_be_bytes().to_vec(),
+            _ => [&old[..], b"+"].concat(),
+        };
+        index.replace(&old, &new);
+        assert!(model.remove(&old) && model.insert(new));
+    }
+    index.check();
+    assert_eq!(all(&index), Vec::from_iter(model));
+}
+
 fn key() -> impl Strategy<Value = Vec<u8>> {
     // Few distinct bytes, so that keys repeat and share prefixes. Some long keys, so that blocks
     // split and merge.

@@ -117,6 +117,14 @@ impl Record {
         &self.0.slice
     }
 
+    /// Reads a byte from each further cache line among the record's first 128 bytes, which hold a usual key and the start of its value.
+    #[inline]
+    pub(crate) fn touch(&self) -> u8 {
+        const OVERHEAD_BYTES: usize = 24;
+        let (joined, last) = (&self.0.slice, self.0.slice.len() - 1);
+        joined[last.min(63 - OVERHEAD_BYTES)] ^ joined[last.min(127 - OVERHEAD_BYTES)]
+    }
+
     /// Length of the key in bytes.
     #[inline]
     pub(crate) fn key_len(&self) -> usize {

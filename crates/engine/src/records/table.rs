@@ -15,6 +15,8 @@
 //! A single table would move all records at once when it grows, which takes many milliseconds in a
 //! large store. Here, no step moves more than one segment.
 
+use std::hint::black_box;
+
 use hashbrown::HashTable;
 use hashbrown::hash_table::Entry;
 
@@ -25,6 +27,9 @@ use super::record::Record;
 /// many. With a margin of four standard deviations, no segment needs more than 2,048 buckets, of
 /// which 1,792 can be used.
 const SEGMENT_RECORDS: usize = 800;
+
+/// The number of keys whose records are loaded together.
+const WARMED_KEYS: usize = 32;
 
 /// Records by key.
 pub(crate) struct PointTable {
@@ -81,12 +86,22 @@ impl PointTable {
         self.segments[segment].find_mut(hash, |record| record.key() == key)
     }
 
-    /// Brings the records with these hashes into the processor's cache. A lookup waits for memory three times in a row. In these short
-    /// loops, the waits of many lookups overlap.
-    pub(crate) fn warm(&self, hashes: &[u64]) {
-        let first = |hash: &u64| self.segments[self.place(*hash)].iter_hash(*hash).next();
-        let records = Vec::from_iter(hashes.iter().map(first));
-        std::hint::black_box(records.into_iter().flatten().map(Record::key_len).sum::<usize>());
+    /// Brings the records with these hashes into the processor's cache.
+    ///
+    /// A lookup waits for memory four times in a row: for the tags, the bucket, the record's header, and the rest of its key. Each step
+    /// has a short loop of its own here, so that the waits of many lookups overlap.
+    pub(crate) fn warm(&self, mut all: impl Iterator<Item = u64>) {
+        let (mut hashes, mut buckets) = ([0; WARMED_KEYS], [None; WARMED_KEYS]);
+        // A single lookup has no other lookup to overlap with.
+        while let count @ 2.. = hashes.iter_mut().zip(&mut all).map(|(to, hash)| *to = hash).count()
+        {
+            for (bucket, hash) in buckets.iter_mut().zip(&hashes[..count]) {
+                *bucket = self.segments[self.place(*hash)].iter_hash(*hash).next();
+            }
+            let records = || buckets[..count].iter().flatten();
+            black_box(records().fold(0, |sum, record| sum ^ record.key_len()));
+            black_box(records().fold(0, |sum, record| sum ^ record.touch()));
+        }
     }
 
     /// Inserts a record. Returns the record that it replaces.

@@ -6,15 +6,15 @@ use ringfort_types::{Applied, GroupId};
 use super::model::{applied, delete, put, puts, random_batch, random_key};
 use super::random::Random;
 use super::{Case, Harness, Model};
-use crate::store::{
-    EngineError, Range, STORED_KEY_BYTES_MAX, StoreSize, WriteBatch, WriteOperation,
-};
+use crate::batch::{WriteBatch, WriteOperation};
+use crate::store::{EngineError, Range, STORED_KEY_BYTES_MAX, StoreSize};
 
 const GROUP: GroupId = GroupId(3);
 
 pub(super) const CASES: &[Case] = &[
     ("a new store is empty", new_store_is_empty),
     ("a missing store and a second store are errors", missing_and_double_stores),
+    ("a value that a reader keeps does not change", kept_values_do_not_change),
     ("the operations of a batch take effect in order", batches_in_order),
     ("keys and values can have any bytes and any allowed length", any_bytes),
     ("the size is exact, unless the data is on disk", sizes_are_exact),
@@ -70,8 +70,8 @@ fn batches_in_order(harness: &mut Harness) {
     ];
     for batch in [
         puts(1, &[("c", "old"), ("d", "stays")]),
-        WriteBatch { operations, applied: applied(2) },
-        WriteBatch { operations: vec![], applied: applied(7) },
+        WriteBatch::new(operations, applied(2)),
+        WriteBatch::new([], applied(7)),
     ] {
         engine.write(GROUP, &batch).unwrap();
         model.write(&batch);
@@ -98,7 +98,7 @@ fn any_bytes(harness: &mut Harness) {
             body: Bytes::new(),
         },
     ];
-    let batch = WriteBatch { operations: operations.into(), applied: applied(1) };
+    let batch = WriteBatch::new(operations, applied(1));
     engine.write(GROUP, &batch).unwrap();
     model.write(&batch);
     model.check(&*engine, GROUP);
@@ -111,7 +111,7 @@ fn sizes_are_exact(harness: &mut Harness) {
     }
     engine.create(GROUP).unwrap();
     let mut write = |index, operations, keys, bytes| {
-        let batch = WriteBatch { operations, applied: applied(index) };
+        let batch = WriteBatch::new(operations, applied(index));
         engine.write(GROUP, &batch).unwrap();
         assert_eq!(engine.size(GROUP).unwrap(), StoreSize { keys, bytes });
     };
@@ -121,6 +121,21 @@ fn sizes_are_exact(harness: &mut Harness) {
     write(4, vec![delete(b"x"), delete(b"ab")], 1, 1);
     write(5, vec![put(b"c", b"22"), delete(b"c"), put(b"c", b"4444")], 1, 5);
     write(6, vec![delete(b"c")], 0, 0);
+}
+
+fn kept_values_do_not_change(harness: &mut Harness) {
+    let mut engine = harness.start();
+    engine.create(GROUP).unwrap();
+    for len in [3, 3000] {
+        let mut kept = Vec::new();
+        for byte in 0..3 {
+            let batch = WriteBatch::new([put(b"k", &vec![byte; len])], applied(1));
+            engine.write(GROUP, &batch).unwrap();
+            kept.push(engine.get(GROUP, b"k").unwrap().unwrap().into_bytes_from(1));
+        }
+        engine.write(GROUP, &WriteBatch::new([delete(b"k")], applied(1))).unwrap();
+        assert_eq!(kept, [0, 1, 2].map(|byte| vec![byte; len - 1]));
+    }
 }
 
 fn scans(harness: &mut Harness) {

@@ -12,10 +12,11 @@ use ringfort_types::{Applied, GroupId};
 use super::model::{random_batch, random_key};
 use super::random::Random;
 use super::{Harness, Model, Step};
+use crate::batch::WriteBatch;
 use crate::engine::StorageEngine;
 use crate::memory::{MemoryEngine, MemoryOptions};
 use crate::store::{
-    CompletedFlush, Generation, Range, Retention, SnapshotId, Staging, StreamError, WriteBatch,
+    CompletedFlush, Generation, Range, Retention, SnapshotId, Staging, StreamError,
 };
 
 /// Called between the end of one process and the start of the next, for example to simulate a power

@@ -6,9 +6,10 @@ use bytes::Bytes;
 use ringfort_types::{Applied, GroupId, Index, Term};
 
 use super::random::Random;
+use crate::batch::{WriteBatch, WriteOperation};
 use crate::engine::StorageEngine;
 use crate::heads::ValueHead;
-use crate::store::{Range, ScanControl, StoreSize, WriteBatch, WriteOperation};
+use crate::store::{Range, ScanControl, StoreSize};
 
 /// A store as an ordered map.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -22,14 +23,14 @@ pub struct Model {
 impl Model {
     /// Applies a batch.
     pub fn write(&mut self, batch: &WriteBatch) {
-        for operation in &batch.operations {
+        for operation in batch.operations.iter() {
             match operation {
                 WriteOperation::Put { key, head, body } => {
-                    let value = [&head[..], body].concat();
+                    let value = [head, body].concat();
                     self.records.insert(key.to_vec(), value);
                 }
                 WriteOperation::Delete { key } => {
-                    self.records.remove(&key[..]);
+                    self.records.remove(key);
                 }
             }
         }
@@ -157,7 +158,7 @@ pub(super) fn applied(index: u64) -> Applied {
 /// A batch that puts these records.
 pub(super) fn puts(index: u64, records: &[(&str, &str)]) -> WriteBatch {
     let put = |(key, value): &(&str, &str)| put(key.as_bytes(), value.as_bytes());
-    WriteBatch { operations: records.iter().map(put).collect(), applied: applied(index) }
+    WriteBatch::new(records.iter().map(put), applied(index))
 }
 
 pub(super) fn put(key: &[u8], value: &[u8]) -> WriteOperation {
@@ -203,5 +204,5 @@ pub(super) fn random_batch(random: &mut Random, index: u64) -> WriteBatch {
         let key = random_key(random);
         if random.percent(30) { delete(&key) } else { put(&key, &random_value(random)) }
     });
-    WriteBatch { operations: operations.collect(), applied: applied(index) }
+    WriteBatch::new(operations, applied(index))
 }

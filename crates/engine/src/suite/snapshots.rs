@@ -6,8 +6,9 @@ use ringfort_types::GroupId;
 use super::model::{applied, delete, puts, random_batch};
 use super::random::Random;
 use super::{Case, Harness, Model};
+use crate::batch::WriteBatch;
 use crate::engine::StorageEngine;
-use crate::store::{EngineError, SnapshotId, WriteBatch};
+use crate::store::{EngineError, SnapshotId};
 
 const GROUP: GroupId = GroupId(3);
 
@@ -56,7 +57,7 @@ pub(super) fn check_stream(engine: &mut dyn StorageEngine, stream: Vec<Bytes>, m
 fn empty_snapshot(harness: &mut Harness) {
     let mut engine = harness.start();
     engine.create(GROUP).unwrap();
-    let batch = WriteBatch { operations: vec![], applied: applied(9) };
+    let batch = WriteBatch::new([], applied(9));
     engine.write(GROUP, &batch).unwrap();
     let (id, at) = engine.snapshot(GROUP).unwrap();
     assert_eq!(at, applied(9));
@@ -182,7 +183,7 @@ fn install_replaces(harness: &mut Harness) {
     engine.release_snapshot(first);
     let mut later = model.clone();
     let keys: Vec<_> = model.records.keys().take(20).map(|key| delete(key)).collect();
-    let batch = WriteBatch { operations: keys, applied: applied(101) };
+    let batch = WriteBatch::new(keys, applied(101));
     let more = puts(102, &[("new", "value"), ("zz", "1")]);
     for batch in [batch, more] {
         engine.write(GROUP, &batch).unwrap();

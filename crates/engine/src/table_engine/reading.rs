@@ -13,7 +13,8 @@ use super::loads::{Found, Load, LoadJob, Loaded, Place};
 use super::pieces::{FoundRow, Origin, Piece};
 use super::store::Store;
 use crate::heads::ValueHead;
-use crate::store::{EngineError, Range, Value};
+use crate::store::{EngineError, Range};
+use crate::value::{RecordValue, Value};
 
 /// The blocks of a piece count as cached by the tables until this many other reads have ended: only reads
 /// replace what the tables have cached.
@@ -35,7 +36,7 @@ impl TableEngine {
     ) -> Result<Option<Value<'_>>, EngineError> {
         let store = self.store(group)?;
         if let Some(Cached::Whole(record)) = self.find(store, key) {
-            return Ok((!is_deleted(record)).then(|| Value::Borrowed(record.value())));
+            return Ok((!is_deleted(record)).then(|| Value::Record(RecordValue(record))));
         }
         self.check_readable(store)?;
         let Some((id, tables)) = &store.tables else { return Ok(None) };

@@ -75,7 +75,7 @@ fn put(engine: &mut TableEngine, index: u64, rows: &[(&str, &str)]) {
         body: Bytes::new(),
     };
     let applied = Applied { index: Index(index), ..Applied::default() };
-    let batch = WriteBatch { operations: rows.iter().map(row).collect(), applied };
+    let batch = WriteBatch::new(rows.iter().map(row), applied);
     engine.write(GROUP, &batch).unwrap();
 }
 

@@ -253,8 +253,8 @@ impl StorageEngine for ExclusiveEngine {
         self.engine.reads_under_way()
     }
 
-    fn warm(&self, group: GroupId, keys: &[&[u8]]) {
-        self.engine.warm(group, keys);
+    fn warm(&self, group: GroupId, prefix: &[u8], rests: &mut dyn Iterator<Item = &[u8]>) {
+        self.engine.warm(group, prefix, rests);
     }
 
     fn first_keys(

@@ -341,7 +341,7 @@ fn write(
 ) -> Result<(), EngineError> {
     let put =
         WriteOperation::Put { key: key(index), head: value(replica, index), body: Bytes::new() };
-    engine.write(group, &WriteBatch { operations: vec![put], applied: position(index) })
+    engine.write(group, &WriteBatch::new([put], position(index)))
 }
 
 #[test]

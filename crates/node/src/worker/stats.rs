@@ -1,6 +1,6 @@
 //! The counters of a worker.
 
-use ringfort_request::redis::Effect;
+use ringfort_request::redis::{EffectRef, Effects};
 
 /// Counters of a worker since its start.
 #[derive(Clone, Copy, Debug, Default)]
@@ -86,8 +86,8 @@ pub struct RoundStats {
 }
 
 impl RoundStats {
-    pub(super) fn count_patches(&mut self, effects: &[Effect]) {
+    pub(super) fn count_patches(&mut self, effects: &impl Effects) {
         self.patches +=
-            effects.iter().filter(|it| matches!(it, Effect::Patch { .. })).count() as u64;
+            effects.each().filter(|it| matches!(it, EffectRef::Patch { .. })).count() as u64;
     }
 }

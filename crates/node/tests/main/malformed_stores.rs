@@ -42,7 +42,7 @@ pub(crate) fn forge(disk: &mut SimDisk, file: &FileName, operation: WriteOperati
     let group = GroupId::of_shard(SHARD);
     let mut engine = MemoryEngine::new(MemoryOptions { hash_seed: 1 });
     let applied = engine.open(disk, group, GENERATION).unwrap();
-    engine.write(group, &WriteBatch { operations: vec![operation], applied }).unwrap();
+    engine.write(group, &WriteBatch::new([operation], applied)).unwrap();
     // An engine never writes a generation twice, so the content is streamed to another engine.
     let (snapshot, _) = engine.snapshot(group).unwrap();
     let mut parts: Vec<Bytes> = Vec::new();

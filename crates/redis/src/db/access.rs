@@ -11,9 +11,11 @@ use crate::buffer::{Origin, Write};
 use crate::error::{Error, Result, shown};
 
 impl Db<'_> {
+    #[inline]
     pub(super) fn select(&mut self, separator: u8, name: &[u8]) {
-        self.key.truncate(self.tag_len);
-        self.key.push(separator);
+        self.search = None;
+        self.key.truncate(self.tag_len + 1);
+        self.key[self.tag_len] = separator;
         self.key.extend_from_slice(name);
     }
 
@@ -22,12 +24,19 @@ impl Db<'_> {
             let limit = keys::NAME_BYTES_MAX;
             return Err(format!("ERR a key or channel may have at most {limit} bytes").into());
         }
-        self.select(keys::NAMES, name);
-        if self.is_granted(is_write) {
-            return Ok(());
+        let is_selected = is_write
+            && self.search.is_some()
+            && self.key[self.tag_len..].split_first() == Some((&keys::NAMES, name));
+        if !is_selected {
+            self.select(keys::NAMES, name);
         }
+        if self.is_granted(is_write) { Ok(()) } else { Err(self.denied(is_write)) }
+    }
+
+    #[cold]
+    fn denied(&self, is_write: bool) -> Error {
         let (verb, key) = (if is_write { "write" } else { "read" }, shown(&self.key));
-        Err(Error::Denied(format!("NOPERM this user lacks the permission {verb} on '{key}'")))
+        Error::Denied(format!("NOPERM this user lacks the permission {verb} on '{key}'"))
     }
 
     /// Begins to read the key from the disk. Returns whether the key is in memory.
@@ -35,6 +44,7 @@ impl Db<'_> {
         self.buffer.get(&self.key).is_some() || self.store.prefetch(&self.key)
     }
 
+    #[inline]
     pub(super) fn is_granted(&self, is_write: bool) -> bool {
         self.request.grants.as_ref().is_none_or(|grants| {
             let prefixes = if is_write { &grants.write } else { &grants.read };
@@ -42,9 +52,18 @@ impl Db<'_> {
         })
     }
 
+    #[inline]
     pub(super) fn read(&mut self) -> Result<Option<Entry>> {
         self.spend(READ_WORK)?;
-        if let Some(slot) = self.buffer.get(&self.key) {
+        let slot = match self.request.is_write() {
+            true => {
+                let (search, slot) = self.buffer.search(&self.key, None);
+                self.search = Some(search);
+                slot
+            }
+            false => self.buffer.get(&self.key),
+        };
+        if let Some(slot) = slot {
             return Ok(slot.value.clone().map(|stored| Entry { stored, due: slot.due }));
         }
         let Some(stored) = self.read_from_store()? else { return Ok(None) };
@@ -54,6 +73,7 @@ impl Db<'_> {
         Ok(Some(Entry { stored: stored.value, due: stored.due }))
     }
 
+    #[inline]
     pub(super) fn read_from_store(&mut self) -> Result<Option<Stored>> {
         let stored = self.store.get(&self.key);
         let Some(stored) = self.guess_if_fetching(stored)? else { return Ok(None) };
@@ -105,6 +125,7 @@ impl Db<'_> {
     }
 
     /// Returns the length of the earlier value.
+    #[inline]
     pub(super) fn write(&mut self, entry: Option<Entry>) -> Result<Option<usize>> {
         let base =
             self.running.last_read.take_if(|(key, _)| *key == self.key).map(|(_, base)| base);
@@ -116,7 +137,8 @@ impl Db<'_> {
     pub(super) fn write_to_buffer(&mut self, write: Write) -> Result<Option<usize>> {
         let len = write.value.as_ref().map_or(0, Bytes::len);
         self.check_write(len)?;
-        let (earlier, origin, work) = match self.buffer.get(&self.key) {
+        let (search, slot) = self.buffer.search(&self.key, self.search);
+        let (earlier, origin, work) = match slot {
             Some(slot) => {
                 (slot.value.as_ref().map(Bytes::len), Origin::of(slot), READ_WORK + len as u64 / 4)
             }
@@ -129,11 +151,12 @@ impl Db<'_> {
         };
         self.spend(work)?;
         if earlier.is_some() || write.value.is_some() {
-            self.buffer.write(&self.key, write, origin);
+            self.buffer.write_found(search, &self.key, write, origin);
         }
         self.check_size(0).map(|()| earlier)
     }
 
+    #[inline]
     pub(crate) fn check_write(&self, len: usize) -> Result<()> {
         if !self.request.is_write() {
             return Err(Error::of("ERR a request that only reads cannot write"));

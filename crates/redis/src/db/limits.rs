@@ -85,6 +85,7 @@ impl Db<'_> {
     }
 
     /// Checks that the writes of the program leave space for a reply of this size.
+    #[inline]
     pub fn check_size(&self, reply_bytes: usize) -> Result<()> {
         let written = self.buffer.totals.bytes.saturating_sub(self.buffer.before_program().bytes);
         let total_max = if self.is_long() { self.program_bytes_max() } else { clamped(u64::MAX) };
@@ -104,6 +105,7 @@ impl Db<'_> {
         self.check_size(bytes)
     }
 
+    #[cold]
     pub(super) fn too_large(&self) -> Error {
         if self.is_long() {
             return self.leader.out_of_memory();
@@ -119,6 +121,7 @@ impl Db<'_> {
         self.running.reply_pieces.len() * self.leader.limits.piece_bytes
     }
 
+    #[inline(never)]
     fn pause_or_fail(&self) -> Result<()> {
         if !self.is_long() {
             return Err(Error::Limit(format!(

@@ -81,6 +81,6 @@ impl Db<'_> {
 
     fn select_page(&mut self, (id, number): PageId) {
         self.select(keys::INTERNAL, b"");
-        keys::put_page_name(&mut self.key, id, number);
+        keys::write_page_name(id, number, |bytes| self.key.extend_from_slice(bytes));
     }
 }

@@ -175,7 +175,9 @@ fn execute(mut leader: Leader, request: &RedisRequest, moment: Moment) -> Result
     let result = run_program(&mut db, program, &mut rest)
         .and_then(|ending| Ok((ending.map(|it| *it), growth_of(&mut db)?.unwrap_or_default())))
         .inspect_err(|_| db.buffer.undo_program());
-    let (mut reply, activity): (_, Activity) = (db.running.reply_pieces, db.running.activity);
+    let (mut reply, activity): (_, Activity) =
+        (std::mem::take(&mut db.running.reply_pieces), db.running.activity);
+    drop(db);
     reply.extend((!rest.is_empty()).then(|| rest.into()));
     #[cfg(feature = "lua")]
     dispose(leader.interpreter);

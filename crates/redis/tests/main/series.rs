@@ -81,7 +81,7 @@ fn together(requests: &[&[&str]], admission: &Admission) -> (Vec<String>, String
     let mut round = Round::new(Moment { time: ShardTime(0), unix_ms: 0 });
     let on = (&mut server.store as _, &mut server.leader);
     let answers = round.run_together(on, &requests, &mut |_| admission.clone());
-    server.store.apply(round.into_effects());
+    server.store.apply(round.finish().to_vec());
     let replies = answers.iter().map(|answer| {
         assert_eq!(answer.lengths.iter().sum::<u32>() as usize, answer.replies.len());
         String::from_utf8_lossy(&answer.replies).replace("\r\n", "")
@@ -133,7 +133,7 @@ fn push(bytes_max: usize) -> (String, usize) {
         admissions += 1;
         if growth.bytes <= bytes_max { Admission::Admit } else { Admission::Refuse("full".into()) }
     });
-    server.store.apply(round.into_effects());
+    server.store.apply(round.finish().to_vec());
     let replies = String::from_utf8_lossy(&answer.expect("nothing waits").replies).into_owned();
     assert_eq!(server.run("LLEN l"), format!(":{}\r\n", 17 - replies.matches("-OOM").count()));
     (replies, admissions)

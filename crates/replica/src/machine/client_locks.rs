@@ -32,12 +32,12 @@ impl Machine {
 
     pub(super) fn put_lock(
         &mut self,
-        data_key: Bytes,
+        data_key: &[u8],
         value: Bytes,
         due: ShardTime,
         before: Option<&OldValue>,
     ) -> Version {
-        let record = layout::expiry_key(due, &data_key);
+        let record = layout::expiry_key(due, data_key);
         let version = self.put(data_key, value, Some(due), before);
         self.staged.put(
             record,
@@ -76,7 +76,7 @@ impl Machine {
                 || self.is_closed(layout::namespace_of(&data_key), &data_key[DATA_PREFIX_BYTES..]);
             if let Some(old) = self.before(engine, &data_key, true)?.filter(|_| !is_claimed) {
                 let due = ShardTime(due.0.saturating_add(downtime_ms));
-                self.put_lock(data_key, old.value.clone(), due, Some(&old));
+                self.put_lock(&data_key, old.value.clone(), due, Some(&old));
             }
         }
         Ok(())

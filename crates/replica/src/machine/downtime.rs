@@ -57,7 +57,7 @@ impl Machine {
             return Ok(false);
         }
         match layout::is_session_key(key) {
-            true => self.postpone_session(engine, now, key.clone(), downtime_ms)?,
+            true => self.postpone_session(engine, now, &key.clone(), downtime_ms)?,
             false => self.forget_at(ShardTime(due.0.saturating_add(downtime_ms)), key),
         }
         Ok(true)

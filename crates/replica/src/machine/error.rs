@@ -32,3 +32,11 @@ pub enum MachineError {
         holds: &'static str,
     },
 }
+
+impl MachineError {
+    /// The error of a stored value whose head cannot be decoded.
+    #[cold]
+    pub(crate) fn malformed_value() -> Self {
+        Self::Malformed("value")
+    }
+}

@@ -2,6 +2,7 @@
 //!
 //! An event has the version of its change, so versions are the same whether events are on or off.
 
+use ringfort_engine::Value;
 use ringfort_request::redis::Events;
 use ringfort_request::redis::keys::{self, CollectionHead, Kind, NAMES};
 use ringfort_request::{ChangeKind, Operation};
@@ -52,7 +53,8 @@ impl Machine {
                 keys::split(&data_key[DATA_PREFIX_BYTES..])
         {
             let (channel, message) = self.events.record(database, name, event);
-            self.publish(&layout::data_key(Operation::CHANNELS, &channel), version, &message);
+            let data_key = layout::data_key(Operation::CHANNELS, &channel);
+            self.publish(&data_key, version, &Value::Shared(message));
         }
     }
 }

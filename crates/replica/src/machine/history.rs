@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use prost::Message;
-use ringfort_engine::StorageEngine;
+use ringfort_engine::{StorageEngine, Value};
 use ringfort_request::{Change, ChangeKind, MARKS_STREAM};
 use ringfort_types::{FeatureLevel, ShardTime};
 
@@ -32,13 +32,20 @@ impl Machine {
 
     /// Adds a change to the history, if the key or channel is being recorded.
     #[inline]
-    pub(super) fn note(&mut self, kind: ChangeKind, data_key: &Bytes, head: Head, value: &Bytes) {
+    pub(super) fn note(
+        &mut self,
+        kind: ChangeKind,
+        data_key: &[u8],
+        head: Head,
+        value: &Value<'_>,
+    ) {
         if self.recording.is_empty()
             || !self.recording.has(kind == ChangeKind::Message, &data_key[DATA_PREFIX_BYTES..])
         {
             return;
         }
-        self.add_change(kind, data_key.slice(DATA_PREFIX_BYTES..), head, value.clone());
+        let key = Bytes::copy_from_slice(&data_key[DATA_PREFIX_BYTES..]);
+        self.add_change(kind, key, head, value.clone());
     }
 
     /// Records a change of a stream, if a backup reads them. The version in the head is an id.
@@ -50,11 +57,17 @@ impl Machine {
         value: impl FnOnce() -> Bytes,
     ) {
         if self.recording.has_streams() && name != MARKS_STREAM {
-            self.add_change(kind, Bytes::copy_from_slice(name), head, value());
+            self.add_change(kind, Bytes::copy_from_slice(name), head, Value::Shared(value()));
         }
     }
 
-    pub(super) fn add_change(&mut self, kind: ChangeKind, key: Bytes, head: Head, value: Bytes) {
+    pub(super) fn add_change(
+        &mut self,
+        kind: ChangeKind,
+        key: Bytes,
+        head: Head,
+        value: Value<'_>,
+    ) {
         let change = Change {
             kind: kind.into(),
             key,
@@ -68,7 +81,7 @@ impl Machine {
     }
 
     /// Returns the position of the record.
-    pub(super) fn add_record(&mut self, mut change: Change, value: Bytes) -> u64 {
+    pub(super) fn add_record(&mut self, mut change: Change, value: Value<'_>) -> u64 {
         let (extent, now) = (&mut self.meta.history, self.meta.time);
         if extent.end == extent.trimmed.through {
             extent.trimmed.oldest = now;
@@ -81,7 +94,7 @@ impl Machine {
         if is_chained {
             extent.fingerprint = history::fingerprint(&head, &value);
         }
-        self.staged.put(layout::history_key(extent.end), head, value);
+        self.staged.stage(&layout::history_key(extent.end), Some([Value::Shared(head), value]));
         extent.end
     }
 
@@ -89,10 +102,10 @@ impl Machine {
         let mut recording = std::mem::take(&mut self.recording);
         let began =
             Change { kind: ChangeKind::Began.into(), version: record.salt, ..Change::default() };
-        recording.apply(record, now, || self.add_record(began.clone(), Bytes::new()));
+        recording.apply(record, now, || self.add_record(began.clone(), Value::Borrowed(&[])));
         if self.level >= FeatureLevel::FINGERPRINTS && self.meta.history.fingerprint == 0 {
             // A history that began below this level gets a fingerprint, even if nothing is written.
-            self.add_record(began, Bytes::new());
+            self.add_record(began, Value::Borrowed(&[]));
         }
         self.recording = recording;
         self.store_recording();
@@ -106,7 +119,7 @@ impl Machine {
                 key: selector.encode_to_vec().into(),
                 ..Change::default()
             };
-            self.add_record(lapsed, Bytes::new());
+            self.add_record(lapsed, Value::Borrowed(&[]));
             self.store_recording();
         }
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use ringfort_engine::{Range, ScanControl, StorageEngine};
+use ringfort_engine::{Range, ScanControl, StorageEngine, Value};
 use ringfort_request::ChangeKind;
 use ringfort_types::ShardTime;
 
@@ -80,7 +80,7 @@ impl Machine {
     pub(super) fn remember(&mut self, key: Bytes, record: Bytes) {
         if self.recording.has_streams() {
             let head = Head { due: Some(retry_due(self.meta.time)), ..Head::default() };
-            self.add_change(ChangeKind::Answer, key.clone(), head, record.clone());
+            self.add_change(ChangeKind::Answer, key.clone(), head, Value::Shared(record.clone()));
         }
         self.meta.retry_bytes += record_bytes(&key, record.len());
         self.staged.put(key, record, Bytes::new());
@@ -140,7 +140,7 @@ impl Machine {
                 continue;
             }
             match layout::is_session_key(&record_key) {
-                true => self.forget_session(engine, now, record_key)?,
+                true => self.forget_session(engine, now, &record_key)?,
                 false => self.forget_record(engine, record_key)?,
             }
         }

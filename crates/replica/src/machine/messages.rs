@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use prost::Message;
-use ringfort_engine::{StorageEngine, ValueHead};
+use ringfort_engine::{StorageEngine, Value, ValueHead};
 use ringfort_request::{Change, ChangeKind, Consume, Operation, StreamAnswer};
 use ringfort_types::{ShardTime, Version};
 
@@ -75,7 +75,7 @@ impl Records for Staged<'_> {
 }
 
 impl Machine {
-    pub(super) fn publish(&mut self, data_key: &Bytes, version: Version, value: &Bytes) {
+    pub(super) fn publish(&mut self, data_key: &[u8], version: Version, value: &Value<'_>) {
         self.note(ChangeKind::Message, data_key, Head { version, due: None }, value);
     }
 

@@ -2,7 +2,7 @@
 
 use bytes::{Buf, BufMut, Bytes};
 use prost::Message;
-use ringfort_engine::StorageEngine;
+use ringfort_engine::{StorageEngine, Value};
 use ringfort_request::{
     BETWEEN_CUTS, Change, ChangeKind, CompleteCut, MIRRORED_VERSION_LIMIT, MirrorAction,
     MirrorAnswer, MirrorPage, MirrorShard, MirrorStep, NewRole, RestoreClaim, Seen, Selector,
@@ -134,7 +134,7 @@ impl Machine {
             // Every earlier watch token now lies before `opened_at`.
             self.add_record(
                 Change { kind: ChangeKind::Began.into(), ..Change::default() },
-                Bytes::new(),
+                Value::Borrowed(&[]),
             );
         }
         let disowns = has_level && (new.is_superseded || role == ShardRole::Copying);
@@ -264,7 +264,7 @@ impl Machine {
         self.raise_revision(change.version);
         if change.kind() == ChangeKind::Put {
             let head = Head { version, due: deadline(at, change.ttl_ms) };
-            self.store(data_key, head, change.value.clone(), before.as_ref());
+            self.store(&data_key, head, Value::Shared(change.value.clone()), before.as_ref());
         } else if let Some(before) = before {
             self.remove(change.kind(), &data_key, &before, version);
         }

@@ -11,13 +11,14 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use ringfort_engine::{StorageEngine, StoreSize, WriteBatch, WriteOperation};
+use ringfort_engine::{StorageEngine, StoreSize, Value, WriteBatch};
 use ringfort_raft::Configuration;
 use ringfort_request::redis::Events;
 use ringfort_request::{MirrorShard, RestoreState, StoredRecord, TxnId};
 use ringfort_types::{
     Applied, Entry, FeatureLevel, GroupId, Monotonic, ShardId, ShardTime, Term, Version,
 };
+use smallvec::SmallVec;
 
 use crate::batches;
 use crate::command::{Command, PayloadReader};
@@ -67,6 +68,9 @@ mod rounds;
 mod sessions;
 mod stream_recount;
 mod transactions;
+
+/// So many commands of an entry are decoded ahead, so that their keys are loaded together.
+const WARMED_COMMANDS: usize = 16;
 
 /// The output of applying entries.
 #[derive(Debug, Default)]
@@ -386,11 +390,33 @@ impl Machine {
         if !self.recording.is_empty() {
             self.lapse(at.stamp);
         }
-        while let Some(command) = reader.command().map_err(malformed)? {
-            out.answers.push(self.command(engine, at, command)?);
-            self.orphans.end_command();
+        let mut commands = SmallVec::<[Command; WARMED_COMMANDS]>::new();
+        loop {
+            while commands.len() < WARMED_COMMANDS
+                && let Some(command) = reader.command().map_err(malformed)?
+            {
+                commands.push(command);
+            }
+            if commands.is_empty() {
+                return Ok(());
+            }
+            self.warm_operations(engine, &commands);
+            for command in commands.drain(..) {
+                out.answers.push(self.command(engine, at, command)?);
+                self.orphans.end_command();
+            }
         }
-        Ok(())
+    }
+
+    /// Lets the processor load the keys of the operations together, if there are several.
+    fn warm_operations(&self, engine: &dyn StorageEngine, commands: &[Command]) {
+        let operations = commands.iter().flat_map(|command| match command {
+            Command::Operations(command) => &command.operations[..],
+            _ => &[],
+        });
+        if operations.clone().nth(1).is_some() {
+            engine.warm(self.group, &[], &mut operations.map(|it| &it.data_key[..]));
+        }
     }
 
     /// Writes the staged changes to the engine as one batch.
@@ -403,17 +429,10 @@ impl Machine {
         self.database_sizes.save(&mut self.staged);
         let mut operations = self.staged.take();
         self.key_snapshots.displace(engine, self.group, &operations)?;
-        operations.push(WriteOperation::Put {
-            key: Bytes::from_static(layout::META),
-            head: self.meta.encode(),
-            body: Bytes::new(),
-        });
+        let record = |bytes| Some([Value::Shared(bytes), Value::Borrowed(&[])]);
+        operations.push(layout::META, record(self.meta.encode()));
         if !self.configuration_stored && !self.configuration.is_blank() {
-            operations.push(WriteOperation::Put {
-                key: Bytes::from_static(layout::CONFIGURATION),
-                head: self.configuration.encode(),
-                body: Bytes::new(),
-            });
+            operations.push(layout::CONFIGURATION, record(self.configuration.encode()));
             self.configuration_stored = true;
         }
         let batch = WriteBatch { operations, applied };
@@ -442,7 +461,7 @@ impl Machine {
             }
             Command::Record(record) => self.record(at.stamp, &record),
             Command::Trim(trimmed) => self.trim(trimmed),
-            Command::Round(round) => reply = self.round(engine, at, round)?,
+            Command::Round(round) => reply = self.round(engine, at, &round)?,
             Command::Program(step) => self.program_step(engine, at, step)?,
             Command::Quota(step) => self.quota_step(engine, *step)?,
         }

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use ringfort_engine::StorageEngine;
+use ringfort_engine::{StorageEngine, Value};
 use ringfort_request::redis::keys::may_have_pages;
 use ringfort_request::{ChangeKind, Done, Step};
 use ringfort_types::limits::VERSION_MAX;
@@ -124,15 +124,15 @@ impl Machine {
             Action::Put { ttl_ms, value } => {
                 let due = deadline(at, ttl_ms);
                 Done::Put(match due.filter(|_| is_client_lock(at, &condition, &value)) {
-                    Some(due) => self.put_lock(data_key, value, due, before.as_ref()),
-                    None => self.put(data_key, value, due, before.as_ref()),
+                    Some(due) => self.put_lock(&data_key, value, due, before.as_ref()),
+                    None => self.put(&data_key, value, due, before.as_ref()),
                 })
             }
             Action::Delete => Done::Deleted(
                 before.map(|before| self.delete(ChangeKind::Delete, &data_key, &before)),
             ),
             Action::PutKeepingTtl(value) => {
-                Done::Put(self.put(data_key, value, old_due.flatten(), before.as_ref()))
+                Done::Put(self.put(&data_key, value, old_due.flatten(), before.as_ref()))
             }
             Action::Increment { ttl_ms, step } => {
                 // A longer value is no number. It counts as empty, and is not read.
@@ -144,14 +144,14 @@ impl Machine {
                     Err(why) => return unsuitable(why),
                 };
                 let due = old_due.unwrap_or_else(|| deadline(at, ttl_ms));
-                let version = self.put(data_key, value.to_string().into(), due, before.as_ref());
+                let version = self.put(&data_key, value.to_string().into(), due, before.as_ref());
                 Done::Incremented { value, version }
             }
             Action::SetTtl(ttl_ms) => {
                 let Some(old) = self.before(engine, &data_key, true)? else {
                     return unsuitable(Unsuitable::Absent);
                 };
-                Done::Put(self.put(data_key, old.value.clone(), deadline(at, ttl_ms), Some(&old)))
+                Done::Put(self.put(&data_key, old.value.clone(), deadline(at, ttl_ms), Some(&old)))
             }
             Action::Check => Done::Put(current),
             Action::DeleteListed(_)
@@ -174,7 +174,7 @@ impl Machine {
         Ok(match action {
             MessageAction::Publish(value) => {
                 let version = self.next_version();
-                self.publish(data_key, version, &value);
+                self.publish(data_key, version, &Value::Shared(value));
                 Ok(Done::Put(version))
             }
             MessageAction::Append { ttl_ms, delay_ms, value } => Ok(Done::Appended(self.append(
@@ -214,13 +214,14 @@ impl Machine {
     }
 
     /// The current value of a key. Its bytes are read only if `wants_value`, or if they may name the pages of a Redis collection.
+    #[inline]
     pub(super) fn before(
         &self,
         engine: &dyn StorageEngine,
-        data_key: &Bytes,
+        data_key: &[u8],
         wants_value: bool,
     ) -> Result<Option<OldValue>, MachineError> {
-        let decode = |stored: &[u8]| Head::decode(stored).ok_or(MachineError::Malformed("value"));
+        let decode = |stored: &[u8]| Head::decode(stored).ok_or_else(MachineError::malformed_value);
         if !wants_value {
             let stored = self.staged.head(engine, self.group, data_key)?;
             let Some((stored, stored_len)) = stored else { return Ok(None) };
@@ -238,53 +239,49 @@ impl Machine {
 
     pub(super) fn put(
         &mut self,
-        data_key: Bytes,
+        data_key: &[u8],
         value: Bytes,
         due: Option<ShardTime>,
         before: Option<&OldValue>,
     ) -> Version {
         let version = self.next_version();
-        self.store(data_key, Head { version, due }, value, before);
+        self.store(data_key, Head { version, due }, Value::Shared(value), before);
         version
     }
 
     /// Sets a key to a version that was taken before.
     pub(super) fn store(
         &mut self,
-        data_key: Bytes,
+        data_key: &[u8],
         head: Head,
-        value: Bytes,
+        value: Value<'_>,
         before: Option<&OldValue>,
     ) {
         let Head { version, due } = head;
-        self.remove_old_value(&data_key, before);
-        self.orphans.note(
-            &data_key[DATA_PREFIX_BYTES..],
-            before.map(OldValue::parts),
-            Some(&value),
-        );
-        self.usage.note_key(&data_key, before.map(OldValue::parts), Some(&value));
-        self.database_sizes.note(&data_key, before.map(|it| it.head), Some(head));
+        self.remove_old_value(data_key, before);
+        let old = before.map(OldValue::parts);
+        self.orphans.note(&data_key[DATA_PREFIX_BYTES..], old, Some(&value));
+        self.usage.note_key(data_key, old, Some(&value));
+        self.database_sizes.note(data_key, before.map(|it| it.head), Some(head));
         self.meta.keys += 1;
-        self.meta.bytes += key_and_value_bytes(&data_key, value.len());
+        self.meta.bytes += key_and_value_bytes(data_key, value.len());
         if let Some(due) = due {
-            let version = Bytes::copy_from_slice(&version.0.to_le_bytes());
-            let record = layout::expiry_key(due, &data_key);
+            let (record, version) = (layout::expiry_key(due, data_key), version.0.to_le_bytes());
+            self.staged.stage(&record, Some([&version[..], &[]].map(Value::Borrowed)));
             if record < self.due_floor {
-                self.due_floor = record.clone();
+                self.due_floor = record;
             }
-            self.staged.put(record, version, Bytes::new());
             self.next_due = Some(self.next_due.map_or(due, |next| next.min(due)));
         }
-        self.note(ChangeKind::Put, &data_key, head, &value);
-        self.notify_of_put(&data_key, version, &value);
-        self.staged.put(data_key, head.encode(), value);
+        self.note(ChangeKind::Put, data_key, head, &value);
+        self.notify_of_put(data_key, version, &value);
+        self.staged.stage(data_key, Some([Value::Borrowed(head.encode_into(&mut [0; _])), value]));
     }
 
     pub(super) fn delete(
         &mut self,
         kind: ChangeKind,
-        data_key: &Bytes,
+        data_key: &[u8],
         before: &OldValue,
     ) -> Version {
         self.last_removal = self.next_version();
@@ -295,7 +292,7 @@ impl Machine {
     pub(super) fn remove(
         &mut self,
         kind: ChangeKind,
-        data_key: &Bytes,
+        data_key: &[u8],
         before: &OldValue,
         version: Version,
     ) {
@@ -303,10 +300,10 @@ impl Machine {
         self.orphans.note(&data_key[DATA_PREFIX_BYTES..], Some(before.parts()), None);
         self.usage.note_key(data_key, Some(before.parts()), None);
         self.database_sizes.note(data_key, Some(before.head), None);
-        self.staged.delete(data_key.clone());
+        self.staged.delete(data_key);
         // A transaction took its version when it locked the key, and the lock has kept `WATCH` waiting since.
         self.removals.note(&data_key[DATA_PREFIX_BYTES..], version);
-        self.note(kind, data_key, Head { version, due: None }, &Bytes::new());
+        self.note(kind, data_key, Head { version, due: None }, &Value::Borrowed(&[]));
         self.notify_of_removal(kind, data_key, before.head, version);
     }
 
@@ -358,7 +355,8 @@ impl Machine {
     }
 
     /// Updates counters and expiry keys when a value is replaced or removed.
-    fn remove_old_value(&mut self, data_key: &Bytes, before: Option<&OldValue>) {
+    #[inline]
+    fn remove_old_value(&mut self, data_key: &[u8], before: Option<&OldValue>) {
         let Some(before) = before else { return };
         // These counters could fall below zero only if the store is malformed, which is no reason
         // to end the process.
@@ -407,6 +405,6 @@ impl Rejection {
     }
 }
 
-fn key_and_value_bytes(data_key: &Bytes, value_len: usize) -> u64 {
+fn key_and_value_bytes(data_key: &[u8], value_len: usize) -> u64 {
     (data_key.len() - DATA_PREFIX_BYTES + value_len) as u64
 }

@@ -14,7 +14,9 @@ use ringfort_request::{ChangeKind, ShardRole};
 use ringfort_types::ShardTime;
 
 use super::{EntryContext, Machine, MachineError};
-use crate::command::{CountedRange, Piece, ProgramAction, ProgramStep, RememberedAnswer, Round};
+use crate::command::{
+    CountedRange, LoggedEffects, Piece, ProgramAction, ProgramStep, RememberedAnswer, Round,
+};
 use crate::database_sizes::range_of_names;
 use crate::layout::{self, PROGRAM};
 use crate::locks::database_range;
@@ -92,7 +94,7 @@ impl Machine {
             (ProgramAction::Drop(mut round), phase) if phase != Some(ProgramPhase::Committed) => {
                 let answers = round_command::read(&mut round).ok_or(MALFORMED)?.answers;
                 if self.is_primary() {
-                    self.apply_round(engine, at, Round { answers, ..Round::default() })?;
+                    self.remember_for_redis(engine, at, &answers)?;
                 }
                 program.set_phase(ProgramPhase::Dropped);
             }
@@ -186,7 +188,7 @@ impl Machine {
         let len = self.staged.head(engine, self.group, &key)?.map_or(0, |(_, len)| len);
         if program.phase() == ProgramPhase::Committed {
             let stored = self.staged.get(engine, self.group, &key)?.ok_or(MALFORMED)?;
-            let round = round_command::read(&mut Bytes::copy_from_slice(stored.head()));
+            let round = round_command::read(&mut stored.into_head());
             self.apply_piece(engine, at, program, round.ok_or(MALFORMED)?)?;
         } else {
             program.pieces -= 1;
@@ -205,7 +207,7 @@ impl Machine {
         engine: &dyn StorageEngine,
         at: EntryContext,
         program: &mut ProgramRecord,
-        mut round: Round,
+        mut round: Round<LoggedEffects>,
     ) -> Result<(), MachineError> {
         round.time = ShardTime(program.time_ms);
         // The other cluster has been promoted without these effects, so no client may be told of them.
@@ -214,7 +216,7 @@ impl Machine {
         }
         let (before, is_only) =
             (self.meta.history.total, program.applied + program.steps_left() == 1);
-        self.apply_round(engine, at, round)?;
+        self.apply_round(engine, at, &round)?;
         if !is_only {
             self.spare(at, self.meta.history.total - before);
         }

@@ -92,8 +92,9 @@ impl Machine {
         start: &Bytes,
         end: &Bytes,
     ) -> Result<BTreeSet<Bytes>, MachineError> {
-        let staged = self.staged.keys().filter(|key| (start..end).contains(key));
-        let (mut keys, mut next) = (BTreeSet::from_iter(staged.cloned()), Some(start.clone()));
+        let staged = self.staged.keys().filter(|key| (&start[..]..&end[..]).contains(key));
+        let (mut keys, mut next) =
+            (BTreeSet::from_iter(staged.map(Bytes::copy_from_slice)), Some(start.clone()));
         while let Some(start) = next {
             let range = Range::new(&start, Some(end));
             let scanned = engine.scan_heads(self.group, range, COUNT_ROWS, &mut |key, _| {

@@ -17,15 +17,14 @@ impl Machine {
         key: &Bytes,
     ) -> Result<Option<Bytes>, MachineError> {
         Ok(self.staged.get(engine, self.group, key)?.map(|stored| match stored {
-            StoredValue::Staged(record, _) => record.clone(),
+            StoredValue::Staged(record, _) => record.into_bytes(),
             StoredValue::Engine(record) => {
-                let copy = || Bytes::copy_from_slice(&record);
-                self.replayed.entry(key.clone()).or_insert_with(copy).clone()
+                self.replayed.entry(key.clone()).or_insert_with(|| record.into_bytes()).clone()
             }
         }))
     }
 
-    pub(super) fn forget_at(&mut self, due: ShardTime, key: &Bytes) {
+    pub(super) fn forget_at(&mut self, due: ShardTime, key: &[u8]) {
         let value = self.forget_value(key);
         self.staged.put(layout::forget_key(due, key), value, Bytes::new());
         self.next_forget = Some(self.next_forget.map_or(due, |next| next.min(due)));
@@ -45,6 +44,6 @@ pub(super) fn retry_due(stamp: ShardTime) -> ShardTime {
 }
 
 /// Bytes of a record and of the key that says when to delete it.
-pub(super) fn record_bytes(key: &Bytes, len: usize) -> u64 {
+pub(super) fn record_bytes(key: &[u8], len: usize) -> u64 {
     (2 * key.len() + 9 + len) as u64
 }

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use prost::Message;
-use ringfort_engine::StorageEngine;
+use ringfort_engine::{StorageEngine, Value};
 use ringfort_request::{
     Change, ChangeKind, FLOOR_LIMIT, Operation, RestoreClaim, RestoreState, RestoreStep,
     ShardAnswer,
@@ -108,7 +108,12 @@ impl Machine {
         let prefix = Bytes::copy_from_slice(&step.prefix);
         if self.intake.restore.claim.is_none() && step.plan.is_some() && !self.recording.is_empty()
         {
-            self.add_change(ChangeKind::Restore, prefix.clone(), Head::default(), Bytes::new());
+            self.add_change(
+                ChangeKind::Restore,
+                prefix.clone(),
+                Head::default(),
+                Value::Borrowed(&[]),
+            );
         }
         let plan = step.plan.as_deref().map(Bytes::copy_from_slice);
         let kept =
@@ -138,7 +143,7 @@ impl Machine {
         let before = self.before(engine, &data_key, false)?;
         if kind == ChangeKind::Put {
             let head = Head { version: self.next_version(), due: deadline(at, change.ttl_ms) };
-            self.store(data_key, head, change.value.clone(), before.as_ref());
+            self.store(&data_key, head, Value::Shared(change.value.clone()), before.as_ref());
         } else if let Some(before) = before {
             self.delete(ChangeKind::Delete, &data_key, &before);
         }

@@ -1,34 +1,34 @@
 //! Applies the effects of Redis programs. The machine knows no Redis command: a round only puts, patches, deletes and publishes.
 
 use bytes::Bytes;
-use ringfort_engine::StorageEngine;
+use ringfort_engine::{StorageEngine, Value};
 use ringfort_request::ChangeKind;
 use ringfort_request::redis::keys::may_have_pages;
-use ringfort_request::redis::{Effect, Events, Patch};
+use ringfort_request::redis::{EffectRef, Effects, Events, Patch};
 use ringfort_types::ShardTime;
 
 use super::old_value::OldValue;
 use super::{EntryContext, Machine, MachineError, Reply};
-use crate::command::Round;
+use crate::command::{LoggedEffects, Round};
 use crate::layout::{DATA_PREFIX_BYTES, Head};
+
+/// The keys of so many effects are loaded together. More records would not stay in the fastest cache of the processor.
+const WARMED_KEYS: usize = 32;
 
 impl Machine {
     pub(super) fn round(
         &mut self,
         engine: &dyn StorageEngine,
         at: EntryContext,
-        round: Round,
+        round: &Round<LoggedEffects>,
     ) -> Result<Reply, MachineError> {
         // Another leader may have written since the programs ran.
         if round.term != at.term {
             return Ok(Reply::Undecided);
         }
-        engine.warm(self.group, &Vec::from_iter(round.effects.iter().map(Effect::key)));
-        for effect in &round.effects {
-            if let Effect::Patch { key, patch, .. } = effect
-                && self
-                    .before(engine, key, false)?
-                    .is_none_or(|old| old.head.version != patch.version)
+        engine.warm(self.group, &[], &mut round.effects.patches().map(|(key, _)| key));
+        for (key, patch) in round.effects.patches() {
+            if self.before(engine, key, false)?.is_none_or(|old| old.head.version != patch.version)
             {
                 return Ok(Reply::Undecided);
             }
@@ -41,46 +41,50 @@ impl Machine {
         &mut self,
         engine: &dyn StorageEngine,
         at: EntryContext,
-        round: Round,
+        round: &Round<LoggedEffects>,
     ) -> Result<(), MachineError> {
         // The round has the events of its own commands.
         let events = self.events;
         self.events = events.only(Events::EXPIRED);
-        for effect in round.effects {
-            if let (Some(keys), Effect::Put { key, .. } | Effect::Patch { key, .. }) =
-                (&mut self.programs.written, &effect)
+        let mut upcoming = round.effects.each().map(EffectRef::key);
+        for (position, effect) in round.effects.each().enumerate() {
+            if position % WARMED_KEYS == 0 {
+                engine.warm(self.group, &[], &mut upcoming.by_ref().take(WARMED_KEYS));
+            }
+            if let (Some(keys), EffectRef::Put { key, .. } | EffectRef::Patch { key, .. }) =
+                (&mut self.programs.written, effect)
             {
-                keys.insert(key.clone());
+                keys.insert(round.effects.slice(key));
             }
             match effect {
-                Effect::Patch { key, patch, due } => {
-                    let (before, value) = self.patched(engine, &key, &patch)?;
+                EffectRef::Patch { key, patch, due } => {
+                    let (before, value) = self.patched(engine, key, patch)?;
                     self.rewritten_bytes += value.len();
                     let head = Head { version: self.next_version(), due };
-                    self.store(key, head, value, Some(&before));
+                    self.store(key, head, Value::Shared(value), Some(&before));
                 }
-                Effect::Put { key, value, due } => {
-                    let before = self.before_round(engine, &key, round.time)?;
+                EffectRef::Put { key, value, due } => {
+                    let before = self.before_round(engine, key, round.time)?;
                     let head = Head { version: self.next_version(), due };
-                    self.store(key, head, value, before.as_ref());
+                    self.store(key, head, round.effects.share(value), before.as_ref());
                 }
-                Effect::Delete { key } => {
-                    if let Some(before) = self.before_round(engine, &key, round.time)? {
-                        self.delete(ChangeKind::Delete, &key, &before);
+                EffectRef::Delete { key } => {
+                    if let Some(before) = self.before_round(engine, key, round.time)? {
+                        self.delete(ChangeKind::Delete, key, &before);
                     } else {
                         // The round has created the key and removed it again, which `WATCH` has to notice.
                         let revision = self.next_version();
                         self.removals.note(&key[DATA_PREFIX_BYTES..], revision);
                     }
                 }
-                Effect::Publish { channel, message } => {
+                EffectRef::Publish { channel, message } => {
                     let version = self.next_version();
-                    self.publish(&channel, version, &message);
+                    self.publish(channel, version, &round.effects.share(message));
                 }
             }
         }
         self.events = events;
-        round.answers.into_iter().try_for_each(|answer| self.remember_for_redis(engine, at, answer))
+        self.remember_for_redis(engine, at, &round.answers)
     }
 
     /// The state of a key before a patch, and its value after the patch.
@@ -101,10 +105,11 @@ impl Machine {
     }
 
     /// The value that the programs saw. A key that had expired for them is removed first, so that watchers see its expiry.
+    #[inline]
     pub(super) fn before_round(
         &mut self,
         engine: &dyn StorageEngine,
-        data_key: &Bytes,
+        data_key: &[u8],
         time: ShardTime,
     ) -> Result<Option<OldValue>, MachineError> {
         let mut before = self.before(engine, data_key, false)?;

@@ -12,10 +12,11 @@
 //!
 //! A session of Redis connections has one open request, whose record is the bare answer. It is closed after one minute.
 
-use bytes::{Bytes, BytesMut};
-use ringfort_engine::StorageEngine;
+use bytes::Bytes;
+use ringfort_engine::{StorageEngine, Value};
 use ringfort_types::limits::{RETRY_MEMORY_MS, SESSION_CLOSED_MS, SESSION_OPEN_MAX};
 use ringfort_types::{FeatureLevel, SessionId, ShardTime};
+use smallvec::SmallVec;
 
 use super::records::{record_bytes, replay, retry_due};
 use super::{Answer, EntryContext, Machine, MachineError, Reply};
@@ -84,17 +85,17 @@ impl Machine {
             .encode(|request| !is_removed(request.sequence) || self.discard(&key, request), added);
         if added.is_some_and(|added| added.inline.is_none()) {
             self.replace(
-                layout::session_answers_key(&key, write.sequence),
+                &layout::session_answers_key(&key, write.sequence),
                 None,
-                answers.map(BytesMut::freeze),
+                answers.map(|answers| Value::Shared(answers.freeze())),
             );
         }
-        self.replace(key, stored.as_ref().map(Bytes::len), Some(record));
+        self.replace(&key, stored.as_ref().map(Bytes::len), Some(record));
         Ok(answer)
     }
 
     /// Gives a new or closed session the forget key of an open session.
-    fn reopen(&mut self, key: &Bytes, is_stored: bool, session: Session<'_>, due: ShardTime) {
+    fn reopen(&mut self, key: &[u8], is_stored: bool, session: Session<'_>, due: ShardTime) {
         if session.requests().next().is_none() {
             if is_stored {
                 self.staged.delete(layout::forget_key(session.due, key));
@@ -103,32 +104,49 @@ impl Machine {
         }
     }
 
-    /// Replaces the answer that a session of Redis connections remembers. The leader has checked that the request was new.
+    /// Replaces the answers that sessions of Redis connections remember. The leader has checked that the requests were new.
     pub(super) fn remember_for_redis(
         &mut self,
         engine: &dyn StorageEngine,
         at: EntryContext,
-        RememberedAnswer { session: id, sequence, answer }: RememberedAnswer,
+        answers: &[RememberedAnswer],
     ) -> Result<(), MachineError> {
-        let key = layout::redis_session_key(id);
-        let stored = self.stored_session(engine, &key)?;
+        self.warm_sessions(engine, answers.iter().map(|answer| answer.session));
         let due = ShardTime(at.stamp.0.saturating_add(REDIS_MEMORY_MS + 1));
-        let session = stored.as_deref().map_or(Some(Session::new(due)), Session::decode);
-        let mut session = session.ok_or(MALFORMED)?;
-        // The steps of a long program take no turns with rounds, so the session may have moved on.
-        if sequence < session.lowest_open && at.level >= FeatureLevel::LONG_PROGRAMS {
-            return Ok(());
+        let (mut old, mut new) = (Vec::new(), Vec::new());
+        for &RememberedAnswer { session: id, sequence, ref answer } in answers {
+            let key = layout::redis_session_key(id);
+            old.clear();
+            let stored = self.staged.get(engine, self.group, &key)?;
+            let old_len = stored.inspect(|it| old.extend_from_slice(it.head())).map(|_| old.len());
+            let session = old_len.map_or(Some(Session::new(due)), |_| Session::decode(&old));
+            let mut session = session.ok_or(MALFORMED)?;
+            // The steps of a long program take no turns with rounds, so the session may have moved on.
+            if sequence < session.lowest_open && at.level >= FeatureLevel::LONG_PROGRAMS {
+                continue;
+            }
+            self.reopen(&key, old_len.is_some(), session, due);
+            (session.lowest_open, session.due) = (sequence, due);
+            let added = OpenRequest::new(sequence, answer);
+            session.encode_into(&mut new, |request| self.discard(&key, request), Some(added));
+            if added.inline.is_none() {
+                self.large_answers.note(id, sequence, answer.len(), at.stamp);
+                let record = Value::part_of(answer, answer);
+                self.replace(&layout::session_answers_key(&key, sequence), None, Some(record));
+            }
+            self.replace(&key, old_len, Some(Value::Borrowed(&new)));
         }
-        self.reopen(&key, stored.is_some(), session, due);
-        (session.lowest_open, session.due) = (sequence, due);
-        let added = OpenRequest::new(sequence, &answer);
-        let record = session.encode(|request| self.discard(&key, request), Some(added));
-        if added.inline.is_none() {
-            self.large_answers.note(id, sequence, answer.len(), at.stamp);
-            self.replace(layout::session_answers_key(&key, sequence), None, Some(answer));
-        }
-        self.replace(key, stored.as_ref().map(Bytes::len), Some(record));
         Ok(())
+    }
+
+    /// Lets the processor load the records of these sessions of Redis connections together.
+    pub(crate) fn warm_sessions(
+        &self,
+        engine: &dyn StorageEngine,
+        sessions: impl Iterator<Item = SessionId>,
+    ) {
+        let keys = SmallVec::<[_; 64]>::from_iter(sessions.map(layout::redis_session_key));
+        engine.warm(self.group, &[], &mut keys.iter().map(|key| &key[..]));
     }
 
     /// Looks up a request of a Redis connection. `None`: the engine reads the answer from the disk first.
@@ -175,12 +193,12 @@ impl Machine {
         &mut self,
         engine: &dyn StorageEngine,
         now: ShardTime,
-        key: Bytes,
+        key: &[u8],
     ) -> Result<(), MachineError> {
-        let stored = self.stored_session(engine, &key)?.ok_or(MALFORMED)?;
+        let stored = self.stored_session(engine, key)?.ok_or(MALFORMED)?;
         let mut session = Session::decode(&stored).ok_or(MALFORMED)?;
         if session.due > now {
-            self.forget_at(session.due, &key);
+            self.forget_at(session.due, key);
             return Ok(());
         }
         let Some(highest) = session.requests().map(|request| request.sequence).max() else {
@@ -192,8 +210,8 @@ impl Machine {
         let closes_next = highest == session.lowest_open;
         session.lowest_open = highest.saturating_add(1 + u64::from(closes_next));
         session.due = ShardTime(now.0.saturating_add(SESSION_CLOSED_MS));
-        let record = session.encode(|request| self.discard(&key, request), None);
-        self.forget_at(session.due, &key);
+        let record = session.encode(|request| self.discard(key, request), None);
+        self.forget_at(session.due, key);
         self.replace(key, Some(stored.len()), Some(record));
         Ok(())
     }
@@ -203,20 +221,20 @@ impl Machine {
         &mut self,
         engine: &dyn StorageEngine,
         now: ShardTime,
-        key: Bytes,
+        key: &[u8],
         downtime_ms: u64,
     ) -> Result<(), MachineError> {
-        let stored = self.stored_session(engine, &key)?.ok_or(MALFORMED)?;
+        let stored = self.stored_session(engine, key)?.ok_or(MALFORMED)?;
         let mut session = Session::decode(&stored).ok_or(MALFORMED)?;
         let memory_ms =
-            if layout::is_redis_session_key(&key) { REDIS_MEMORY_MS } else { RETRY_MEMORY_MS };
+            if layout::is_redis_session_key(key) { REDIS_MEMORY_MS } else { RETRY_MEMORY_MS };
         // The new deadline no longer shows whether the session was last used before a promotion.
         session.lowest_open = self.lowest_trusted(session, memory_ms);
         // The session may have been used since the outage, and then needs none of that time.
         let whole_ms = session.requests().next().map_or(SESSION_CLOSED_MS, |_| memory_ms + 1);
         let postponed = session.due.0.saturating_add(downtime_ms);
         session.due = ShardTime(postponed.min(now.0.saturating_add(whole_ms)));
-        self.forget_at(session.due, &key);
+        self.forget_at(session.due, key);
         self.replace(key, Some(stored.len()), Some(session.encode(|_| true, None)));
         Ok(())
     }
@@ -258,10 +276,7 @@ impl Machine {
         engine: &dyn StorageEngine,
         key: &[u8],
     ) -> Result<Option<Bytes>, MachineError> {
-        Ok(self.staged.get(engine, self.group, key)?.map(|stored| match stored {
-            StoredValue::Staged(record, _) => record.clone(),
-            StoredValue::Engine(record) => Bytes::copy_from_slice(&record),
-        }))
+        Ok(self.staged.get(engine, self.group, key)?.map(StoredValue::into_head))
     }
 
     fn answers(
@@ -285,20 +300,17 @@ impl Machine {
         if request.inline.is_none() {
             let key = layout::session_answers_key(key, request.sequence);
             self.large_answers.forget(&key);
-            self.replace(key, Some(request.len), None);
+            self.replace(&key, Some(request.len), None);
         }
         false
     }
 
     /// Creates, replaces or deletes a record, and counts its bytes.
-    fn replace(&mut self, key: Bytes, old_len: Option<usize>, new: Option<Bytes>) {
-        let bytes = |len: Option<usize>| len.map_or(0, |len| record_bytes(&key, len));
+    fn replace(&mut self, key: &[u8], old_len: Option<usize>, new: Option<Value<'_>>) {
+        let bytes = |len: Option<usize>| len.map_or(0, |len| record_bytes(key, len));
         let others = self.meta.session_bytes.saturating_sub(bytes(old_len));
-        self.meta.session_bytes = others + bytes(new.as_ref().map(Bytes::len));
-        match new {
-            Some(record) => self.staged.put(key, record, Bytes::new()),
-            None => self.staged.delete(key),
-        }
+        self.meta.session_bytes = others + bytes(new.as_deref().map(<[u8]>::len));
+        self.staged.stage(key, new.map(|record| [record, Value::Borrowed(&[])]));
     }
 }
 

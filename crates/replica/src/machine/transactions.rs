@@ -1,7 +1,7 @@
 //! Applies the steps of transactions.
 
 use bytes::{Bytes, BytesMut};
-use ringfort_engine::{Range, ScanControl, StorageEngine};
+use ringfort_engine::{Range, ScanControl, StorageEngine, Value};
 use ringfort_request::redis::keys::may_have_pages;
 use ringfort_request::{
     ChangeKind, Decision, Done, Operation, Prepared, ShardAnswer, TxnId, TxnStep,
@@ -235,7 +235,9 @@ impl Machine {
             }
             match (change, old) {
                 (Some(Change::Put(head, value)), old) => match layout::namespace_of(&data_key) {
-                    Operation::CHANNELS => self.publish(&data_key, head.version, &value),
+                    Operation::CHANNELS => {
+                        self.publish(&data_key, head.version, &Value::Shared(value));
+                    }
                     Operation::STREAMS => {
                         _ = self.append(
                             engine,
@@ -245,7 +247,7 @@ impl Machine {
                             value,
                         )?;
                     }
-                    _ => self.store(data_key, head, value, old.as_ref()),
+                    _ => self.store(&data_key, head, Value::Shared(value), old.as_ref()),
                 },
                 (Some(Change::Delayed(delay_ms, head, value)), _) => {
                     self.append(engine, &data_key[DATA_PREFIX_BYTES..], head.due, delay_ms, value)?;

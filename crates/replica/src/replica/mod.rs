@@ -97,6 +97,7 @@ mod programs;
 mod proposals;
 mod quiesce;
 mod quotas;
+mod read_memory;
 mod reads;
 mod redis_reader;
 mod redis_state;
@@ -167,7 +168,7 @@ impl Replica {
             group,
             now,
             raft: Group::new(raft_config, restored, now),
-            state: AppliedState { group, machine, clock, seed },
+            state: AppliedState { group, machine, clock, seed, read_memory: Default::default() },
             proposals: Proposals::new(config.levels.active, config.payload_bytes_target, now),
             reads: Reads::default(),
             upkeep: Upkeep::new(seed),

@@ -1,8 +1,9 @@
 //! The applied state of a replica as Redis programs read it.
 
+use std::cell::Ref;
 use std::time::Duration;
 
-use bytes::{Buf, Bytes};
+use bytes::Bytes;
 use ringfort_engine::{Range, ScanControl, StorageEngine, Value};
 use ringfort_request::redis::{DatabaseSize, Expiring, Listing, Obstacle, Store, Stored};
 use ringfort_types::{FeatureLevel, Key, Monotonic, NamespaceId, ShardTime, Version};
@@ -12,7 +13,7 @@ use super::state::AppliedState;
 use crate::database_sizes::{Presence, SizeRecord, database_of, range_of_names};
 use crate::fetch::fetch_list;
 use crate::key_snapshots::{KeySnapshot, SnapshotKey};
-use crate::layout::{self, Head};
+use crate::layout::{self, DATA_PREFIX_BYTES, Head};
 use crate::locks::Locks;
 use crate::machine::MachineError;
 use crate::read::{self, ListQuery, Times};
@@ -66,8 +67,11 @@ pub struct RedisReader<'a> {
     /// The time with which caches note the reads.
     read_at: Monotonic,
     pub reading: Reading,
-    /// The data key of the current read.
-    data_key: Vec<u8>,
+    /// What [`Store::get`] has found under the current key, so that a write of the key needs no second lookup. The applied state cannot
+    /// change while the reader borrows it.
+    found: Option<Option<(Head, usize)>>,
+    /// Whether the values go to a long program, which may keep them for a long time.
+    is_frozen: bool,
     /// The number of reads before the first one that missed the cache.
     pub hits: u64,
     pub has_missed: bool,
@@ -79,6 +83,7 @@ pub struct RedisReader<'a> {
 }
 
 impl<'a> RedisReader<'a> {
+    #[inline]
     pub(super) fn new(
         state: &'a AppliedState,
         caches: &'a Caches,
@@ -96,7 +101,8 @@ impl<'a> RedisReader<'a> {
             sees_expired: false,
             read_at: now,
             reading,
-            data_key: Vec::new(),
+            found: None,
+            is_frozen: false,
             hits: 0,
             has_missed: false,
             blocked: 0,
@@ -107,7 +113,7 @@ impl<'a> RedisReader<'a> {
 
     /// Shows the keys as they were at the time of a long program's lock.
     pub fn freeze(&mut self, time: ShardTime) {
-        self.now = time;
+        (self.now, self.is_frozen) = (time, true);
     }
 
     /// Lets [`Store::get`] find an expired key until the log has removed that key.
@@ -158,7 +164,7 @@ impl<'a> RedisReader<'a> {
         if !keys.is_empty() || state.rest.is_empty() {
             return Ok((!keys.is_empty()).then_some(SnapshotPage { keys, skipped: 0 }));
         }
-        let start = state.rest.start.slice(layout::DATA_PREFIX_BYTES..);
+        let start = state.rest.start.slice(DATA_PREFIX_BYTES..);
         let query = ListQuery { start, ..query(snapshot.prefix.clone(), None, limit) };
         let is_in_memory = fetch_list(self.engine, self.state.group, &query);
         self.may_read(is_in_memory)?;
@@ -175,25 +181,36 @@ impl<'a> RedisReader<'a> {
     }
 
     /// Makes a key the current one, unless it is locked against this use.
+    #[inline]
     fn select(&mut self, key: &[u8], is_write: bool) -> Result<(), Obstacle> {
         self.set_data_key(key);
-        if self.reading.sees_locks && self.state.machine.locks.program_of(&self.data_key).is_some()
-        {
-            return Err(Obstacle::Lock);
-        }
-        match self.state.machine.locks.of_key(&self.data_key) {
-            Some(lock) if self.reading.sees_locks && (is_write || lock.is_in_doubt(self.now)) => {
-                Err(Obstacle::Lock)
-            }
-            _ => Ok(()),
-        }
+        self.check_locks(is_write)
     }
 
+    #[inline]
+    fn check_locks(&self, is_write: bool) -> Result<(), Obstacle> {
+        let may_be_locked = self.reading.sees_locks && !self.state.machine.locks.is_empty();
+        if may_be_locked && self.is_locked(is_write) { Err(Obstacle::Lock) } else { Ok(()) }
+    }
+
+    fn is_locked(&self, is_write: bool) -> bool {
+        let (locks, key) = (&self.state.machine.locks, self.data_key());
+        locks.program_of(&key).is_some()
+            || locks.of_key(&key).is_some_and(|lock| is_write || lock.is_in_doubt(self.now))
+    }
+
+    #[inline]
     fn set_data_key(&mut self, key: &[u8]) {
-        self.data_key.clear();
-        layout::put_data_key(&mut self.data_key, NamespaceId::default(), key);
+        self.found = None;
+        self.state.read_memory.set_key(key);
     }
 
+    #[inline]
+    fn data_key(&self) -> Ref<'a, Vec<u8>> {
+        self.state.read_memory.data_key()
+    }
+
+    #[inline]
     fn may_read(&mut self, is_in_memory: bool) -> Result<(), Obstacle> {
         self.has_missed |= !is_in_memory;
         self.hits += u64::from(!self.has_missed);
@@ -210,6 +227,7 @@ impl<'a> RedisReader<'a> {
         Ok(())
     }
 
+    #[inline]
     fn is_expired(&self, due: Option<ShardTime>) -> Result<bool, Obstacle> {
         match due.filter(|due| *due <= self.now) {
             None => Ok(false),
@@ -218,6 +236,7 @@ impl<'a> RedisReader<'a> {
         }
     }
 
+    #[inline]
     fn checked<T>(&mut self, result: Result<T, MachineError>) -> Result<T, Obstacle> {
         result.map_err(|error| {
             self.failure = Some(error);
@@ -228,10 +247,10 @@ impl<'a> RedisReader<'a> {
     /// The head of the current key and the length of its value, even if the key has expired.
     fn head(&mut self) -> Result<Option<(Head, usize)>, Obstacle> {
         let group = self.state.group;
-        let is_in_memory = self.engine.fetch_head(group, &self.data_key);
+        let is_in_memory = self.engine.fetch_head(group, &self.data_key());
         self.may_read(is_in_memory)?;
-        let decode = |stored| Head::of_stored(stored).ok_or(MachineError::Malformed("value"));
-        let stored = self.engine.head(group, &self.data_key).map_err(MachineError::from);
+        let decode = |stored| Head::of_stored(stored).ok_or_else(MachineError::malformed_value);
+        let stored = self.engine.head(group, &self.data_key()).map_err(MachineError::from);
         self.checked(stored.and_then(|stored| stored.map(decode).transpose()))
     }
 
@@ -315,17 +334,6 @@ impl<'a> RedisReader<'a> {
         let keys = page.items.iter().map(|item| item.key.to_bytes()).collect();
         Ok(Listing { keys, resume_after })
     }
-
-    fn head_and_value(&self) -> Result<Option<(Head, Bytes)>, MachineError> {
-        let Some(stored) = self.engine.get(self.state.group, &self.data_key)? else {
-            return Ok(None);
-        };
-        let (head, len) = Head::decode(&stored).ok_or(MachineError::Malformed("value"))?;
-        // Unlike a split, this needs no allocation for a reference count.
-        let mut value = stored.into_bytes();
-        value.advance(len);
-        Ok(Some((head, value)))
-    }
 }
 
 fn query(prefix: Bytes, after: Option<&[u8]>, limit: usize) -> ListQuery {
@@ -345,18 +353,43 @@ fn query(prefix: Bytes, after: Option<&[u8]>, limit: usize) -> ListQuery {
 impl Store for RedisReader<'_> {
     fn get(&mut self, key: &[u8]) -> Result<Option<Stored>, Obstacle> {
         self.select(key, false)?;
-        let is_in_memory = self.engine.fetch(self.state.group, &self.data_key);
+        let is_in_memory = self.engine.fetch(self.state.group, &self.data_key());
         self.may_read(is_in_memory)?;
-        let Some((Head { version, due }, value)) = self.checked(self.head_and_value())? else {
+        let stored = match self.engine.get(self.state.group, &self.data_key()) {
+            Ok(stored) => stored,
+            Err(error) => {
+                self.failure = Some(error.into());
+                return Err(Obstacle::Failure);
+            }
+        };
+        let Some(stored) = stored else {
+            self.found = Some(None);
             return Ok(None);
         };
+        let Some((head @ Head { version, due }, len)) = Head::decode(&stored) else {
+            self.failure = Some(MachineError::malformed_value());
+            return Err(Obstacle::Failure);
+        };
+        self.found = Some(Some((head, stored.len() - len)));
         self.caches.note_read(key, self.read_at);
-        Ok((self.sees_expired || !self.is_expired(due)?).then_some(Stored { version, due, value }))
+        if !self.sees_expired && self.is_expired(due)? {
+            return Ok(None);
+        }
+        let value = match self.is_frozen {
+            true => stored.into_bytes_from(len),
+            false => self.state.read_memory.keep(stored, len),
+        };
+        Ok(Some(Stored { version, due, value }))
     }
 
     fn replaces(&mut self, key: &[u8]) -> Result<Option<usize>, Obstacle> {
-        self.select(key, true)?;
-        let Some((head, len)) = self.head()? else { return Ok(None) };
+        let found = match self.found.filter(|_| self.data_key()[DATA_PREFIX_BYTES..] == *key) {
+            Some(found) => {
+                self.check_locks(true).and_then(|()| self.may_read(true)).map(|()| found)
+            }
+            None => self.select(key, true).and_then(|()| self.head()),
+        };
+        let Some((head, len)) = found? else { return Ok(None) };
         self.caches.note_read(key, self.read_at);
         Ok((!self.is_expired(head.due)?).then_some(len))
     }
@@ -381,23 +414,12 @@ impl Store for RedisReader<'_> {
 
     fn prefetch(&mut self, key: &[u8]) -> bool {
         self.set_data_key(key);
-        self.engine.fetch(self.state.group, &self.data_key)
+        self.engine.fetch(self.state.group, &self.data_key())
     }
 
     fn warm(&mut self, prefix: &[u8], names: &[&[u8]]) {
-        if self.engine.blocks() {
-            return;
-        }
         self.set_data_key(prefix);
-        let len = |name: &&[u8]| self.data_key.len() + name.len();
-        let mut joined = Vec::with_capacity(names.iter().map(len).sum());
-        for name in names {
-            joined.extend_from_slice(&self.data_key);
-            joined.extend_from_slice(name);
-        }
-        let mut rest = &joined[..];
-        let keys = names.iter().map(|name| rest.split_off(..len(name)).unwrap_or_default());
-        self.engine.warm(self.state.group, &Vec::from_iter(keys));
+        self.engine.warm(self.state.group, &self.data_key(), &mut names.iter().copied());
     }
 
     fn key_count(&self) -> u64 {

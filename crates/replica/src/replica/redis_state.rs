@@ -98,6 +98,15 @@ impl AppliedState {
         self.machine.recall(engine, request, may_block)
     }
 
+    /// Says that requests of these sessions are about to be [recalled](Self::recall). This has no effect on any result.
+    pub fn warm_sessions(
+        &self,
+        engine: &dyn StorageEngine,
+        sessions: impl Iterator<Item = SessionId>,
+    ) {
+        self.machine.warm_sessions(engine, sessions);
+    }
+
     /// Whether a session of Redis connections has an answer in a record of its own.
     #[must_use]
     pub fn remembers_large_answer(&self, engine: &dyn StorageEngine, session: SessionId) -> bool {

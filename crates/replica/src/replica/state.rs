@@ -9,6 +9,7 @@ use ringfort_request::{Condition, Done, Found, Operation, ShardAnswer, SnapshotR
 use ringfort_types::{Applied, GroupId, Key, Monotonic, NamespaceId, ShardTime, Version};
 
 use super::clock::ShardClock;
+use super::read_memory::ReadMemory;
 use crate::command::CommandIdentity;
 use crate::layout::{self, Head};
 use crate::machine::{Machine, MachineError, Reply};
@@ -22,6 +23,7 @@ pub struct AppliedState {
     pub(super) clock: ShardClock,
     /// Random number that clients do not know.
     pub(super) seed: u64,
+    pub(super) read_memory: ReadMemory,
 }
 
 impl AppliedState {

@@ -41,7 +41,7 @@ impl ColdCache {
     }
 }
 
-fn put_bytes(operation: &WriteOperation) -> usize {
+fn put_bytes(operation: WriteOperation<&[u8]>) -> usize {
     match operation {
         WriteOperation::Put { key, head, body } => key.len() + head.len() + body.len(),
         WriteOperation::Delete { .. } => 0,

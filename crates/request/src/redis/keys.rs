@@ -14,6 +14,8 @@
 //!
 //! (n): n bytes, little endian.
 
+use core::fmt::NumBuffer;
+
 use bytes::{Buf, BufMut, Bytes};
 use ringfort_types::{NamespaceId, ShardId, shard_of_token, token_of};
 
@@ -50,11 +52,16 @@ const HEX: &[u8; 16] = b"0123456789abcdef";
 pub fn tag(database: u32) -> Vec<u8> {
     // Most callers append a name.
     let mut tag = Vec::with_capacity(64);
-    tag.put_slice(PREFIX);
-    let places = (0..=database.checked_ilog10().unwrap_or(0)).rev();
-    tag.extend(places.map(|place| HEX[(database / 10_u32.pow(place) % 10) as usize]));
-    tag.push(b'}');
+    write_tag(database, |bytes| tag.put_slice(bytes));
     tag
+}
+
+/// Passes the parts of a [`tag`] to `write`.
+#[inline]
+pub fn write_tag(database: u32, mut write: impl FnMut(&[u8])) {
+    write(PREFIX);
+    write(database.format_into(&mut NumBuffer::new()).as_bytes());
+    write(b"}");
 }
 
 /// The Ringfort key of a Redis key or channel.
@@ -76,6 +83,7 @@ pub fn shard_of(database: u32, shards: u32) -> ShardId {
 }
 
 /// Splits a Ringfort key into its database and what follows the hash tag. `None`: the key has no tag of a database.
+#[inline]
 #[must_use]
 pub fn split(key: &[u8]) -> Option<(u32, &[u8])> {
     let rest = key.strip_prefix(PREFIX)?;
@@ -171,6 +179,7 @@ impl CollectionHead {
     }
 
     /// Returns the head of a value, and the content that follows the head. `None`: the value is no well-formed collection.
+    #[inline]
     #[must_use]
     pub fn decode(value: &[u8]) -> Option<(Self, &[u8])> {
         let mut rest = value.strip_prefix(MARKER)?;
@@ -193,12 +202,13 @@ impl CollectionHead {
 #[must_use]
 pub fn page_name(id: u64, number: u64) -> Vec<u8> {
     let mut name = Vec::new();
-    put_page_name(&mut name, id, number);
+    write_page_name(id, number, |bytes| name.put_slice(bytes));
     name
 }
 
-/// Appends a [`page_name`].
-pub fn put_page_name(out: &mut Vec<u8>, id: u64, number: u64) {
+/// Passes the parts of a [`page_name`] to `write`.
+#[inline]
+pub fn write_page_name(id: u64, number: u64, mut write: impl FnMut(&[u8])) {
     // Computes all digits at once, because each access to a page needs its name.
     let hex = |value: u64| {
         let nibbles = value.to_be_bytes().map(|byte| [byte >> 4, byte & 15]);
@@ -206,15 +216,16 @@ pub fn put_page_name(out: &mut Vec<u8>, id: u64, number: u64) {
     };
     // The count of digits comes first, so that the pages of a queue are stored in their order.
     let digits = (u64::BITS - number.leading_zeros()).div_ceil(4) as usize;
-    out.push(PAGES);
-    out.extend_from_slice(hex(id).as_flattened());
+    write(&[PAGES]);
+    write(hex(id).as_flattened());
     if digits > 0 {
-        out.push(HEX[digits % 16]);
-        out.extend_from_slice(&hex(number).as_flattened()[16 - digits..]);
+        write(&[HEX[digits % 16]]);
+        write(&hex(number).as_flattened()[16 - digits..]);
     }
 }
 
 /// The database and the id of the collection to which a page belongs, and whether it is the root page. `None`: the key is no page's.
+#[inline]
 #[must_use]
 pub fn page_of(key: &[u8]) -> Option<(u32, u64, bool)> {
     let (database, [INTERNAL, PAGES, digits @ ..]) = split(key)? else { return None };

@@ -11,7 +11,7 @@ mod store;
 mod subscribers;
 mod wire;
 
-pub use effect::Effect;
+pub use effect::{Effect, EffectRef, Effects};
 pub use events::{Event, Events};
 pub use messages::{
     Activity, Blocked, Ending, Grants, Part, PieceRequest, RedisAnswer, RedisRequest, RedisWait,

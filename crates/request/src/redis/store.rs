@@ -10,7 +10,7 @@ pub trait Store {
     /// Reads a key.
     fn get(&mut self, key: &[u8]) -> Result<Option<Stored>, Obstacle>;
 
-    /// Prepares a write of a key. Returns the length of the value that the write replaces.
+    /// Prepares a write of a key. Returns the length of the value that the write replaces. That is cheap directly after a read of the key.
     fn replaces(&mut self, key: &[u8]) -> Result<Option<usize>, Obstacle>;
 
     /// Lists the keys with a prefix in ascending order. It examines at most `limit` records, and may return fewer keys, or none.
@@ -95,6 +95,8 @@ pub struct Listing {
 
 /// Why a program cannot run now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+// With one byte, the results of all reads would be copied at odd offsets, for which the processor cannot forward its recent stores.
+#[repr(usize)]
 pub enum Obstacle {
     /// The engine reads something from the disk.
     Fetch,

@@ -140,7 +140,7 @@ fn write(mut engine: TableEngine, model: &Model) {
     });
     let applied = Applied { index: Index(1), ..Applied::default() };
     engine.create(GROUP).unwrap();
-    engine.write(GROUP, &WriteBatch { operations: operations.collect(), applied }).unwrap();
+    engine.write(GROUP, &WriteBatch::new(operations, applied)).unwrap();
     engine.flush(GROUP, Generation(1)).unwrap();
     while let Some(job) = engine.poll_job() {
         engine.handle_job(job.run()).unwrap();

@@ -61,19 +61,12 @@ impl ObservedEngine {
         }
     }
 
-    fn put(key: &Bytes, value: Option<Bytes>) -> WriteOperation {
-        match value {
-            Some(head) => WriteOperation::Put { key: key.clone(), head, body: Bytes::new() },
-            None => WriteOperation::Delete { key: key.clone() },
-        }
-    }
-
     fn remember(&mut self, group: GroupId, batch: &WriteBatch) -> Result<(), EngineError> {
-        let mut undo = WriteBatch { operations: Vec::new(), applied: batch.applied };
+        let mut undo = WriteBatch::new([], batch.applied);
         for operation in batch.operations.iter().rev() {
             let (WriteOperation::Put { key, .. } | WriteOperation::Delete { key }) = operation;
-            let old = self.inner.get(group, key)?.map(Value::into_bytes);
-            undo.operations.push(Self::put(key, old));
+            let old = self.inner.get(group, key)?;
+            undo.operations.push(key, old.map(|old| [old, Value::Borrowed(&[])]));
         }
         self.last.insert(group, (undo, batch.clone()));
         Ok(())
@@ -103,7 +96,7 @@ impl ObservedEngine {
                 ScanControl::Continue
             })?;
         }
-        self.inner.write(group, &WriteBatch { operations, applied })
+        self.inner.write(group, &WriteBatch::new(operations, applied))
     }
 }
 
@@ -113,8 +106,8 @@ impl StorageEngine for ObservedEngine {
         self.inner.blocks()
     }
 
-    fn warm(&self, group: GroupId, keys: &[&[u8]]) {
-        self.inner.warm(group, keys);
+    fn warm(&self, group: GroupId, prefix: &[u8], rests: &mut dyn Iterator<Item = &[u8]>) {
+        self.inner.warm(group, prefix, rests);
     }
 
     fn create(&mut self, group: GroupId) -> Result<(), EngineError> {

@@ -102,18 +102,20 @@ impl Token {
 impl Ledger {
     pub(super) fn handle_batch(&self, shard: ShardId, batch: &WriteBatch) {
         let (mut counters, mut removed) = (None, None);
-        for operation in &batch.operations {
+        for operation in batch.operations.iter() {
             match operation {
                 WriteOperation::Put { key, head, body } => match key[..] {
                     [COUNTERS] => counters = Some(head),
                     [COUNTERS, OUTAGES] => {
-                        let outages = Outages::decode(&head[..]).expect("a node has encoded it");
+                        let outages = Outages::decode(head).expect("a node has encoded it");
                         let newest = outages.list.last().map(|it| ((shard, it.end), it.ms));
                         self.written().outages.extend(newest);
                     }
                     [HISTORY, ..] => self.written().add(shard, (&key[1..]).get_u64(), head, body),
                     [MESSAGE, ..] if key.ends_with(MARKS_STREAM) => {
-                        self.written().marks.insert((&key[9..]).get_u64(), body.clone());
+                        self.written()
+                            .marks
+                            .insert((&key[9..]).get_u64(), Bytes::copy_from_slice(body));
                     }
                     _ => {}
                 },

@@ -2,7 +2,7 @@
 //! served.
 
 use super::*;
-use crate::store::WriteOperation;
+use crate::batch::WriteOperation;
 use crate::suite::{MemoryDisk, Random};
 
 const GROUP: GroupId = GroupId(5);
@@ -27,7 +27,7 @@ fn file() -> Vec<u8> {
         };
         let applied =
             Applied { index: ringfort_types::Index(index), term: ringfort_types::Term(2) };
-        let batch = WriteBatch { operations: vec![operation], applied };
+        let batch = WriteBatch::new([operation], applied);
         engine.write(GROUP, &batch).unwrap();
     }
     engine.flush(GROUP, GENERATION).unwrap();
@@ -161,7 +161,7 @@ fn frames_of_other_places_and_streams_are_detected() {
     disk.put(name(), file.clone());
     engine.open(&mut disk, GROUP, GENERATION).unwrap();
     let applied = Applied { index: ringfort_types::Index(9999), ..Applied::default() };
-    let batch = WriteBatch { operations: vec![], applied };
+    let batch = WriteBatch::new([], applied);
     engine.write(GROUP, &batch).unwrap();
     engine.remove_generation(GROUP, GENERATION);
     engine.flush(GROUP, GENERATION).unwrap();

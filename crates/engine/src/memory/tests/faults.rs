@@ -7,7 +7,7 @@ use std::rc::Rc;
 use ringfort_disk::{DiskAnswer, DiskErrorKind, FileName};
 
 use super::*;
-use crate::store::WriteOperation;
+use crate::batch::WriteOperation;
 use crate::suite::{MemoryDisk, Random};
 
 const GROUP: GroupId = GroupId(1);
@@ -51,7 +51,7 @@ fn filled_engine() -> MemoryEngine {
         head: random.bytes(400).into(),
         body: Bytes::new(),
     });
-    let batch = WriteBatch { operations: operations.collect(), applied: Applied::default() };
+    let batch = WriteBatch::new(operations, Applied::default());
     engine.write(GROUP, &batch).unwrap();
     engine
 }

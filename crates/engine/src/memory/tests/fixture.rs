@@ -4,7 +4,7 @@
 use ringfort_types::{Index, Term};
 
 use super::*;
-use crate::store::WriteOperation;
+use crate::batch::WriteOperation;
 use crate::suite::MemoryDisk;
 
 const FIXTURE: &[u8] = include_bytes!("../../../fixtures/snapshot-v1.snap");
@@ -53,8 +53,8 @@ fn written() -> Vec<u8> {
         head: Bytes::new(),
         body: value.into(),
     };
-    let operations = records().into_iter().map(put).collect();
-    engine.write(GROUP, &WriteBatch { operations, applied: applied() }).unwrap();
+    let operations = records().into_iter().map(put);
+    engine.write(GROUP, &WriteBatch::new(operations, applied())).unwrap();
     engine.flush(GROUP, GENERATION).unwrap();
     let mut disk = MemoryDisk::default();
     while let Some(request) = engine.poll_disk() {

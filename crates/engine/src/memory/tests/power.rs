@@ -7,7 +7,7 @@ use ringfort_disk::{DiskAnswer, DiskErrorKind};
 use ringfort_sim_disk::{PowerLoss, SimDisk};
 
 use super::*;
-use crate::store::WriteOperation;
+use crate::batch::WriteOperation;
 use crate::suite::{Random, differential_with};
 
 const GROUP: GroupId = GroupId(1);
@@ -48,10 +48,10 @@ fn batch(random: &mut Random, index: u64) -> WriteBatch {
         head: random.bytes(1000).into(),
         body: Bytes::new(),
     });
-    WriteBatch {
-        operations: operations.collect(),
-        applied: Applied { index: ringfort_types::Index(index), term: ringfort_types::Term(1) },
-    }
+    WriteBatch::new(
+        operations,
+        Applied { index: ringfort_types::Index(index), term: ringfort_types::Term(1) },
+    )
 }
 
 /// Flushes generation 1, then 2, and loses power after this number of operations of the second

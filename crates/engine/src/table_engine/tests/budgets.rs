@@ -17,8 +17,8 @@ fn with_large_values(count: usize) -> TableEngine {
 }
 
 fn delete(engine: &mut TableEngine, numbers: std::ops::Range<usize>) {
-    let operations = numbers.map(|it| WriteOperation::Delete { key: key(it).into() }).collect();
-    engine.write(GROUP, &WriteBatch { operations, applied: Applied::default() }).unwrap();
+    let operations = numbers.map(|it| WriteOperation::Delete { key: key(it).into() });
+    engine.write(GROUP, &WriteBatch::new(operations, Applied::default())).unwrap();
 }
 
 /// The number of keys that one scan from the start visits, and its end.

@@ -7,7 +7,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use prost::Message;
 use ringfort_engine::StorageEngine;
-use ringfort_redis::{Admission, Growth, Leader, Moment, Reply, flush, long, requests_in_series};
+use ringfort_redis::{
+    Admission, Growth, Leader, Moment, Reply, RoundEffects, flush, long, requests_in_series,
+    warm_requests,
+};
 use ringfort_replica::command::{RememberedAnswer, Round};
 use ringfort_replica::{BlockingReads, MachineError, Orphans, Reading, Recalled, Replica};
 use ringfort_request::redis::{
@@ -34,6 +37,8 @@ const BLOCKING_READ_TIME: Duration = Duration::from_micros(100);
 const BLOCKING_TIME_MAX: Duration = Duration::from_millis(200);
 /// A run with this much work is repeated only when all its reads have ended.
 const COSTLY_WORK: Duration = Duration::from_micros(100);
+/// The keys of so many requests of a round are loaded together.
+const WARMED_REQUESTS: usize = 64;
 
 /// The result of running a request.
 pub(super) enum Ran {
@@ -77,7 +82,8 @@ impl<'a> Runner<'a> {
         leader.events = replica.proposals().keyspace_events();
         let round =
             Round { term: replica.raft().leader().term, time: moment.time, ..Round::default() };
-        let (mut programs, sessions) = (ringfort_redis::Round::new(moment), BTreeSet::new());
+        let (mut programs, sessions) =
+            (ringfort_redis::Round::reusing(moment, leader), BTreeSet::new());
         programs.patched_bytes_max = engine.fetch_bytes_max() / 2;
         Self {
             replica,
@@ -138,6 +144,19 @@ impl<'a> Runner<'a> {
             orphans.fruitless_fetches += 1;
         }
         pages
+    }
+
+    /// Lets the processor load the sessions and the keys of the first requests together.
+    pub(super) fn warm(&mut self, queue: &VecDeque<Box<Waiting>>) {
+        if queue.len() < 2 {
+            return;
+        }
+        let requests = || queue.iter().take(WARMED_REQUESTS).map(|waiting| &*waiting.request);
+        let sessions = requests().map(|request| SessionId(request.session));
+        self.replica.state().warm_sessions(self.engine, sessions);
+        let reading =
+            Reading { is_round: true, blocking_reads: None, sees_locks: true, sees_removals: true };
+        warm_requests(&mut self.replica.redis_reader(self.engine, self.now, reading), requests());
     }
 
     /// Frees the answer to a request. A retry of that request is then refused, and never executed again.
@@ -219,10 +238,11 @@ impl<'a> Runner<'a> {
     ///
     /// # Errors
     /// The engine has failed, and the replica must stop.
-    pub(super) fn finish(self) -> Result<Round, MachineError> {
+    pub(super) fn finish(self) -> Result<Round<RoundEffects>, MachineError> {
+        let Round { term, time, answers, .. } = self.round;
         match self.failure {
             Some(error) => Err(error),
-            None => Ok(Round { effects: self.programs.into_effects(), ..self.round }),
+            None => Ok(Round { term, time, effects: self.programs.finish(), answers }),
         }
     }
 

@@ -1,10 +1,11 @@
 //! The work of one shard's Redis requests in one turn of the worker: its reads, and at most one round.
 
-use ringfort_redis::Moment;
+use bytes::Bytes;
+use ringfort_redis::{Moment, RoundEffects};
 use ringfort_replica::RoundWait;
 use ringfort_replica::command::Round;
 use ringfort_request::redis::keys::{CollectionHead, is_name};
-use ringfort_request::redis::{Effect, Ending, RedisAnswer};
+use ringfort_request::redis::{EffectRef, Effects, Ending, RedisAnswer};
 use ringfort_request::{Cause, Refusal};
 use ringfort_types::{FeatureLevel, GroupId, Monotonic, Outcome};
 
@@ -121,7 +122,8 @@ impl Turn<'_> {
     /// Runs a request that only reads on the applied state, which is current.
     pub(super) fn read(&mut self, waiting: &mut Waiting) -> Ran {
         let ran = self.with_runner(false, |runner, _| runner.run(waiting, &mut Room::default()));
-        let Some((ran, _)) = ran else { return Ran::Refused(Refusal::of(Cause::NoLeader)) };
+        let Some((ran, round)) = ran else { return Ran::Refused(Refusal::of(Cause::NoLeader)) };
+        self.rounds.leader.recycle(round.effects);
         self.stats.paused += u64::from(matches!(ran, Ran::Paused(why) if why != Pause::Program));
         if let (true, Ran::Answered(answer)) = (waiting.request.is_trial, &ran) {
             self.stats.trials += 1;
@@ -155,6 +157,7 @@ impl Turn<'_> {
         let (mut requests, mut others) = (Vec::with_capacity(queue.writes.len()), Vec::new());
         let mut in_series = 0;
         let ran = self.with_runner(true, |runner, room| {
+            runner.warm(&queue.writes);
             while !runner.is_full() {
                 let answers = runner.run_together(&mut queue.writes, room);
                 if !answers.is_empty() {
@@ -199,14 +202,15 @@ impl Turn<'_> {
             return false;
         };
         queue.has_just_run =
-            !requests.is_empty() || !round.answers.is_empty() || !round.effects.is_empty();
+            !requests.is_empty() || !round.answers.is_empty() || round.effects.count() > 0;
         self.rounds.due |= !queue.has_just_run && !queue.writes.is_empty();
         // A round that only sweeps is followed by the next one at once.
-        queue.sweeps = requests.is_empty() && !round.effects.is_empty();
+        queue.sweeps = requests.is_empty() && round.effects.count() > 0;
         if queue.has_just_run {
             queue.delay.handle_proposed(self.now, requests.len());
             self.propose(&round, requests);
         }
+        self.rounds.leader.recycle(round.effects);
         queue.has_just_run
     }
 
@@ -215,7 +219,7 @@ impl Turn<'_> {
         &mut self,
         is_round: bool,
         work: impl FnOnce(&mut Runner<'_>, &mut Room<'_>) -> T,
-    ) -> Option<(T, Round)> {
+    ) -> Option<(T, Round<RoundEffects>)> {
         let (group, now) = (self.group, self.now);
         let (open, engine) = self.replicas.with_engine(group).ok()?;
         let sweeps = is_round
@@ -278,21 +282,27 @@ impl Turn<'_> {
         }
     }
 
-    fn propose(&mut self, round: &Round, requests: Vec<(Box<Waiting>, RedisAnswer)>) {
+    fn propose(&mut self, round: &Round<RoundEffects>, requests: Vec<(Box<Waiting>, RedisAnswer)>) {
         let (group, now) = (self.group, self.now);
         let stats = &mut *self.stats;
         (stats.rounds, stats.requests) = (stats.rounds + 1, stats.requests + requests.len() as u64);
         stats.count_patches(&round.effects);
         let id = stats.rounds;
-        let keys = Vec::from_iter(round.effects.iter().filter_map(|effect| match effect {
+        let may_wake = |effect: &EffectRef<'_>| match *effect {
             // The consumers of a group also learn that their stream is gone.
-            Effect::Put { key, .. } | Effect::Delete { key } if self.rounds.waits.consumers > 0 => {
-                Some(key.clone())
+            EffectRef::Put { .. } | EffectRef::Delete { .. } if self.rounds.waits.consumers > 0 => {
+                true
             }
-            Effect::Put { key, value, .. } => CollectionHead::decode(value).map(|_| key.clone()),
-            Effect::Patch { key, .. } if is_name(key) => Some(key.clone()),
-            _ => None,
-        }));
+            EffectRef::Put { value, .. } => CollectionHead::decode(value).is_some(),
+            EffectRef::Patch { key, .. } => is_name(key),
+            _ => false,
+        };
+        let mut keys = Vec::new();
+        round
+            .effects
+            .each()
+            .filter(may_wake)
+            .for_each(|it| keys.push(Bytes::copy_from_slice(it.key())));
         let deadline = requests.iter().map(|(waiting, _)| waiting.deadline).min();
         let deadline = deadline.unwrap_or(now + WAIT_MAX);
         let ticket = self.pending.insert(now, deadline, Kind::Write, Waiter::Round(id));

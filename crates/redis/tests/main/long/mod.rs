@@ -169,7 +169,7 @@ fn a_small_change_of_a_large_value_is_a_patch() {
             round
                 .run((&mut server.store, &mut server.leader), &request(words(line)), admit)
                 .unwrap();
-            let effects = round.into_effects();
+            let effects = round.finish().to_vec();
             server.store.apply(effects.clone());
             (effects, server.store.keys)
         });
@@ -200,7 +200,7 @@ fn a_small_change_of_a_large_collection_logs_few_bytes() {
                         Admission::Admit
                     })
                     .unwrap();
-                let effects = round.into_effects();
+                let effects = round.finish().to_vec();
                 for effect in &effects {
                     logged += match effect {
                         Effect::Patch { key, patch, .. } => {

@@ -11,7 +11,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use ringfort_raft::{Group, LeaderHint, ProposeError};
-use ringfort_request::redis::{Effect, Events};
+use ringfort_request::redis::{EffectRef, Effects, Events};
 use ringfort_types::{Applied, FeatureLevel, Key, Monotonic, NodeNumber};
 
 use super::command_memory::CommandMemory;
@@ -186,14 +186,14 @@ impl Proposals {
         (self.queued.trims_history, self.is_trim_refused) = (true, false);
     }
 
-    pub(super) fn queue_round(&mut self, ticket: Ticket, round: &Round) {
-        for effect in &round.effects {
-            if let Effect::Put { due: Some(due), .. } | Effect::Patch { due: Some(due), .. } =
+    pub(super) fn queue_round(&mut self, ticket: Ticket, round: &Round<impl Effects>) {
+        round.effects.each().for_each(|effect| {
+            if let EffectRef::Put { due: Some(due), .. } | EffectRef::Patch { due: Some(due), .. } =
                 effect
             {
-                self.deadlines.handle_queued_deadline(*due);
+                self.deadlines.handle_queued_deadline(due);
             }
-        }
+        });
         let remembered = round.answers.iter().map(|answer| answer.answer.len() as u64);
         self.queued.memory.remembered += remembered.sum::<u64>();
         self.rounds.is_queued = true;

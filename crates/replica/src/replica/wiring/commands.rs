@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use ringfort_engine::StorageEngine;
 use ringfort_request::TxnId;
-use ringfort_request::redis::Events;
+use ringfort_request::redis::{Effects, Events};
 use ringfort_types::{FeatureLevel, Key, Monotonic, NamespaceId};
 
 use crate::command::Round;
@@ -35,7 +35,7 @@ impl Replica {
     }
 
     /// Queues the effects of a round.
-    pub fn enqueue_round(&mut self, now: Monotonic, ticket: Ticket, round: &Round) {
+    pub fn enqueue_round(&mut self, now: Monotonic, ticket: Ticket, round: &Round<impl Effects>) {
         let now = self.advance(now);
         self.proposals.queue_round(ticket, round);
         self.proposer().propose_if_large(now);

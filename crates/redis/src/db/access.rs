@@ -136,7 +136,10 @@ impl Db<'_> {
     /// Returns the length of the earlier value.
     pub(super) fn write_to_buffer(&mut self, write: Write) -> Result<Option<usize>> {
         let len = write.value.as_ref().map_or(0, Bytes::len);
-        self.check_write(len)?;
+        // A trial goes on after the removal of an absent key.
+        if !self.request.is_trial {
+            self.check_write(len)?;
+        }
         let (search, slot) = self.buffer.search(&self.key, self.search);
         let (earlier, origin, work) = match slot {
             Some(slot) => {
@@ -151,6 +154,9 @@ impl Db<'_> {
         };
         self.spend(work)?;
         if earlier.is_some() || write.value.is_some() {
+            if self.request.is_trial {
+                return Err(Obstacle::Write.into());
+            }
             self.buffer.write_found(search, &self.key, write, origin);
         }
         self.check_size(0).map(|()| earlier)
@@ -159,7 +165,10 @@ impl Db<'_> {
     #[inline]
     pub(crate) fn check_write(&self, len: usize) -> Result<()> {
         if !self.request.is_write() {
-            return Err(Error::of("ERR a request that only reads cannot write"));
+            return Err(match self.request.is_trial {
+                true => Obstacle::Write.into(),
+                false => Error::of("ERR a request that only reads cannot write"),
+            });
         }
         let limit = self.value_bytes_max();
         match len <= limit {

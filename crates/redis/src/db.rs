@@ -61,6 +61,8 @@ pub(crate) struct Running {
     /// Whether any other kind of command has written something.
     pub(crate) has_added: bool,
     pub(crate) adds_pages: bool,
+    /// Whether the program has made a random choice, so that another run on the same data could take another way.
+    pub(crate) uses_chance: bool,
     pub(crate) activity: Activity,
     /// Whether the reads of the current command count as hits and misses.
     counts_hits: bool,
@@ -316,6 +318,8 @@ impl Db<'_> {
 
     /// The time of the program, in microseconds of Unix time.
     pub(crate) fn unix_us(&mut self) -> u64 {
+        // Scripts use the last digits as a random number.
+        self.running.uses_chance = true;
         *self.running.unix_us.get_or_insert_with(|| self.leader.next_unix_us(self.moment))
     }
 
@@ -333,11 +337,13 @@ impl Db<'_> {
     }
 
     pub fn random(&mut self) -> &mut Random {
+        self.running.uses_chance = true;
         &mut self.leader.draws
     }
 
     /// The generator that chooses members of a collection. Commands on most other keys do not advance it.
     pub(crate) fn sampler(&mut self, name: &[u8]) -> &mut Random {
+        self.running.uses_chance = true;
         let [index, ..] = self.hash_of(Some(name)).to_le_bytes();
         &mut self.leader.samplers[usize::from(index)]
     }

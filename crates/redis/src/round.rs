@@ -332,6 +332,10 @@ fn run_admitted(
     let start = draft.replies.len();
     let result = run_program(db, program, &mut draft.replies);
     let ending = db.unless_guessed(result)?;
+    // If only the runs that write were repeated, a script that writes by chance would write too rarely.
+    if request.is_trial && db.running.uses_chance {
+        return Err(Obstacle::Write.into());
+    }
     if draft.replies.len() + ending.as_deref().map_or(0, Ending::encoded_len) > answer_bytes_max {
         return Err(Obstacle::Answers.into());
     }
@@ -341,7 +345,7 @@ fn run_admitted(
         check_room(db, program, reply_bytes, admit)?;
     }
     draft.add_activity(&db.running.activity);
-    draft.changed_nothing &= db.running.removes_first.is_none();
+    draft.changed_nothing &= db.running.removes_first.is_none() && !db.running.uses_chance;
     draft.ending = ending;
     Ok(())
 }

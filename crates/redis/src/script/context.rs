@@ -34,6 +34,6 @@ impl<'run, 'db> Context<'run, 'db> {
             encodes_invalid_numbers: false,
             converts_sparse_arrays: false,
         };
-        Self { random: db.random().next(), db, may_write, json }
+        Self { random: db.leader.draws.next(), db, may_write, json }
     }
 }

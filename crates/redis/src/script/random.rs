@@ -25,6 +25,7 @@ fn random(stack: &mut Stack<'_>, context: &mut Context<'_, '_>) -> Result<()> {
         let bound = stack.argument_as_number(index).ok_or_else(refuse)?;
         (lowest, highest) = (highest, Integer::Wrapped.of(bound));
     }
+    context.db.running.uses_chance = true;
     context.random = context.random.wrapping_mul(MULTIPLIER).wrapping_add(INCREMENT) & STATE_MASK;
     let end = u64::from(i32::MAX.cast_unsigned());
     let fraction = ((context.random >> 17) % end) as f64 / end as f64;

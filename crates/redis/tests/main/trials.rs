@@ -77,3 +77,24 @@ fn a_script_cannot_catch_the_end_of_its_trial() {
     assert_eq!(client.run("GET n").0, "$1 1 ");
     assert_eq!(client.server.store.messages.len(), 1);
 }
+
+#[cfg(feature = "lua")]
+#[test]
+fn a_script_that_writes_by_chance_keeps_its_probability() {
+    let chances = [
+        "math.random(10) == 1",
+        "redis.call('SRANDMEMBER', 'digits') == '1'",
+        "redis.call('TIME')[2] % 10 == 1",
+    ];
+    for chance in chances {
+        let mut client = Client::new();
+        client.run("SADD digits 0 1 2 3 4 5 6 7 8 9");
+        let script = format!("EVAL \"if ARGV[1] and {chance} then redis.call('INCR', 'n') end\" 0");
+        for _ in 0..1000 {
+            client.requests(&script, 3);
+            assert_eq!(client.run(&format!("{script} draw")).1.chars().last(), Some('w'));
+        }
+        let count: u32 = client.run("INCRBY n 0").0.trim_matches([':', ' ']).parse().unwrap();
+        assert!((60..140).contains(&count), "{chance}: {count}");
+    }
+}

@@ -112,7 +112,7 @@ pub enum Obstacle {
     Disk,
     /// The program exceeds the limits of a round, and has to run as a long program.
     Long,
-    /// The program would write, but its request is a trial.
+    /// The program would write or has made a random choice, but its request is a trial.
     Write,
     /// The engine has failed, and the replica must stop.
     Failure,

@@ -51,7 +51,7 @@ pub struct Leader {
     pub events: Events,
     /// Whether all replicas can remove the keys of a flush by ranges.
     pub can_flush: bool,
-    /// Whether all nodes understand trials, so that answers may invite them.
+    /// Whether the shard runs trials, so that answers may invite them.
     pub allows_trials: bool,
     /// The quotas for which programs compute their growth.
     pub quotas: Arc<Quotas>,

@@ -341,12 +341,16 @@ impl<'a> Runner<'a> {
         is_own.then_some(Ran::Paused(Pause::Program))
     }
 
-    /// Sends a trial back if long programs are involved. Their runs and their kills need a session.
+    /// Sends a trial back if the shard allows none, or if long programs are involved. Their runs and their kills need a session.
     fn end_trial(&self, Waiting { request, progress, .. }: &Waiting) -> Option<Ran> {
+        let meets_long_program = || {
+            self.config.guards.has(NodeGuard::TrialsAvoidLongPrograms)
+                && self.long.owners(self.replica, request.database).next().is_some()
+        };
         let needs_session = request.is_trial
-            && self.config.guards.has(NodeGuard::TrialsAvoidLongPrograms)
-            && (progress.is_slow(self.leader.limits.first_attempt)
-                || self.long.owners(self.replica, request.database).next().is_some());
+            && (!self.leader.allows_trials
+                || progress.is_slow(self.leader.limits.first_attempt)
+                || meets_long_program());
         let ending = needs_session.then_some(Ending::NeedsSession(()))?;
         Some(Ran::Answered(RedisAnswer { ending: Some(ending), ..RedisAnswer::default() }))
     }

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use ringfort_redis::{Moment, RoundEffects};
-use ringfort_replica::RoundWait;
 use ringfort_replica::command::Round;
+use ringfort_replica::{Replica, RoundWait};
 use ringfort_request::redis::keys::{CollectionHead, is_name};
 use ringfort_request::redis::{EffectRef, Effects, Ending, RedisAnswer};
 use ringfort_request::{Cause, Refusal};
@@ -239,8 +239,7 @@ impl Turn<'_> {
         if replica.proposals().active_level() >= FeatureLevel::REDIS_FIGURES {
             rounds.leader.clock_id = Some(rounds.clock_id);
         }
-        rounds.leader.allows_trials =
-            replica.proposals().active_level() >= FeatureLevel::REDIS_TRIALS;
+        rounds.leader.allows_trials = allows_trials(replica);
         let mut runner = Runner::new(
             (replica, engine),
             (&mut rounds.leader, &mut rounds.long, self.ledger),
@@ -314,4 +313,11 @@ impl Turn<'_> {
             self.events.push(Event::RoundIsRefused(ticket, refusal));
         }
     }
+}
+
+/// Leases may only make reads stale. A trial of `DEL` that missed a key would lose a write.
+fn allows_trials(replica: &Replica) -> bool {
+    let raft = replica.raft();
+    replica.proposals().active_level() >= FeatureLevel::REDIS_TRIALS
+        && (raft.checks_terms() || raft.configuration().is_alone(replica.id()))
 }

@@ -468,3 +468,24 @@ fn an_idle_shard_that_is_no_primary_says_so_at_the_first_attempt_of_a_write() {
     let refusal = scene.replies.remove(&request).unwrap().into_other().unwrap_err();
     assert_eq!(refusal.code, Code::NotPrimary, "{refusal}");
 }
+
+#[test]
+fn a_pop_from_an_empty_list_needs_no_round_unless_reads_rely_on_leases() {
+    use ringfort_raft::Reads;
+    for (reads, expected_rounds) in [(Reads::Index, 0), (Reads::Lease, 1)] {
+        let mut scene = Scene::with(0, 3, |run| run.mix.set_reads(reads));
+        let rounds = |scene: &Scene| -> u64 {
+            let processes = scene.run.machines.iter().flat_map(|it| &it.process);
+            processes.flat_map(|it| it.worker_stats()).map(|it| it.rounds.rounds).sum()
+        };
+        let client = scene.invite_trials(scene.follower, "RPOP list");
+        let before = rounds(&scene);
+        scene.send(client, "RPOP list");
+        assert_eq!(scene.reply(client, TIMEOUT).unwrap(), "nil");
+        assert_eq!(rounds(&scene) - before, expected_rounds, "{reads:?}");
+        scene.call(scene.leader, "RPUSH list 1");
+        scene.send(client, "RPOP list");
+        assert_eq!(scene.reply(client, TIMEOUT).unwrap(), "1");
+        assert_eq!(scene.call(scene.leader, "LLEN list"), "0");
+    }
+}

@@ -8,8 +8,8 @@
 //!   with      │ sync of A and B │ delay │ sync of A and B │ delay │
 //! ```
 //!
-//! Clients that send at their own pace gain nothing from the delay. So after a delay in which few clients have returned, many rounds follow
-//! without a delay.
+//! Clients that send at their own pace gain nothing from the delay. A delay was *fruitless* if few clients have returned, or if many requests
+//! have still missed the delayed round. Many rounds without a delay then follow.
 
 use std::time::Duration;
 
@@ -17,8 +17,8 @@ use ringfort_types::Monotonic;
 
 /// No delay follows a round with at most this many requests.
 const FEW_REQUESTS: usize = 4;
-/// A shorter delay would end before a client can return.
-const DELAY_MIN: Duration = Duration::from_micros(150);
+/// After a quicker round, a delay would end before many clients can return.
+const DELAY_MIN: Duration = Duration::from_micros(400);
 /// A disk that has stalled must not delay the rounds after the stall for long.
 const DELAY_MAX: Duration = Duration::from_millis(10);
 /// After a fruitless delay, some rounds are not delayed. Their number doubles with each further fruitless delay, up to this limit.
@@ -43,15 +43,18 @@ pub(super) struct RoundDelay {
 enum State {
     #[default]
     Ready,
-    /// A round with this many requests is in the log.
-    InLog(usize),
+    /// A round is in the log.
+    InLog { requests: usize, was_delayed: bool },
+    /// A delay has ended, and most clients have returned.
+    Gathered,
     /// The last round has `answered` its requests, and further requests were `queued` at that time.
     Delaying { until: Monotonic, answered: usize, queued: usize },
 }
 
 impl RoundDelay {
     pub(super) fn handle_proposed(&mut self, now: Monotonic, requests: usize) {
-        (self.proposed, self.state) = (Some(now), State::InLog(requests));
+        let was_delayed = matches!(self.state, State::Gathered);
+        (self.proposed, self.state) = (Some(now), State::InLog { requests, was_delayed });
     }
 
     /// Until when a round of the `waiting` requests has to wait. The last round has been applied.
@@ -61,16 +64,21 @@ impl RoundDelay {
         waiting: usize,
         is_full: impl FnOnce() -> bool,
     ) -> Option<Monotonic> {
-        if let State::InLog(answered) = self.state {
-            self.handle_applied(now, answered, waiting);
+        if let State::InLog { requests, was_delayed } = self.state {
+            if was_delayed {
+                self.handle_outcome(waiting * 3 <= requests);
+            }
+            self.handle_applied(now, requests, waiting);
         }
         let State::Delaying { until, answered, queued } = self.state else { return None };
         if now < until && waiting * 10 < (answered + queued) * 9 && !is_full() {
             return Some(until);
         }
-        let is_fruitless = waiting.saturating_sub(queued) * 2 < answered;
-        self.skipped = if is_fruitless { (2 * self.skipped).clamp(1, SKIPPED_MAX) } else { 0 };
-        (self.state, self.skips_left) = (State::Ready, self.skipped);
+        self.state = State::Gathered;
+        if waiting.saturating_sub(queued) * 2 < answered {
+            self.state = State::Ready;
+            self.handle_outcome(false);
+        }
         None
     }
 
@@ -79,11 +87,16 @@ impl RoundDelay {
         self.proposed.is_none_or(|proposed| now.since(proposed) >= MEMORY)
     }
 
+    fn handle_outcome(&mut self, is_fruitful: bool) {
+        self.skipped = if is_fruitful { 0 } else { (2 * self.skipped).clamp(1, SKIPPED_MAX) };
+        self.skips_left = self.skipped;
+    }
+
+    /// A delay of a whole round's time costs the waiting requests as much as it saves the others.
     fn handle_applied(&mut self, now: Monotonic, answered: usize, queued: usize) {
-        let took = now.since(self.proposed.unwrap_or(now)).min(2 * DELAY_MAX);
-        let average = self.round_time.map_or(took, |average| (average * 7 + took) / 8);
-        self.round_time = Some(average);
-        let length = average / 2;
+        let took = now.since(self.proposed.unwrap_or(now)).min(DELAY_MAX);
+        let length = self.round_time.map_or(took, |average| (average * 7 + took) / 8);
+        self.round_time = Some(length);
         self.state = match answered > FEW_REQUESTS && length >= DELAY_MIN && self.skips_left == 0 {
             true => State::Delaying { until: now + length, answered, queued },
             false => State::Ready,
@@ -120,19 +133,19 @@ mod tests {
     }
 
     #[test]
-    fn a_round_waits_for_nine_tenths_of_the_writers_but_at_most_half_a_sync() {
+    fn a_round_waits_for_nine_tenths_of_the_writers_but_at_most_one_sync() {
         let mut shard = Shard::default();
-        assert_eq!(shard.round(SYNC, 25, 25), Some(SYNC / 2));
+        assert_eq!(shard.round(SYNC, 25, 25), Some(SYNC));
         assert!(shard.waits_with(SYNC / 4, 44));
         assert!(!shard.waits_with(Duration::ZERO, 45));
-        assert_eq!(shard.round(SYNC, 45, 5), Some(SYNC / 2));
-        assert!(!shard.waits_with(SYNC / 2, 30));
+        assert_eq!(shard.round(SYNC, 45, 5), Some(SYNC));
+        assert!(!shard.waits_with(SYNC, 30));
     }
 
     #[test]
     fn few_requests_a_fast_disk_and_a_full_round_cause_no_delay() {
         assert_eq!(Shard::default().round(SYNC, FEW_REQUESTS, 100), None);
-        assert_eq!(Shard::default().round(DELAY_MIN, 25, 25), None);
+        assert_eq!(Shard::default().round(DELAY_MIN / 2, 25, 25), None);
         let mut shard = Shard::default();
         assert!(shard.round(SYNC, 25, 25).is_some());
         assert_eq!(shard.delay.poll(shard.now, 26, || true), None);
@@ -144,12 +157,24 @@ mod tests {
     }
 
     #[test]
+    fn clients_that_return_at_once_are_always_gathered_and_clients_that_stay_away_are_not() {
+        let mut shard = Shard::default();
+        for _ in 0..100 {
+            assert!(shard.round(SYNC, 45, 5).is_some());
+            assert!(!shard.waits_with(SYNC / 2, 45));
+        }
+        assert!(shard.round(SYNC, 45, 5).is_some());
+        assert!(!shard.waits_with(SYNC, 6));
+        assert_eq!(shard.round(SYNC, 6, 5), None);
+    }
+
+    #[test]
     fn clients_at_a_fixed_rate_are_rarely_delayed() {
         // In each sync, 20 requests arrive.
         let (mut shard, mut requests, mut delays) = (Shard::default(), 20, 0);
         for _ in 0..1000 {
             let delay = shard.round(SYNC, requests, 20);
-            requests = if delay.is_some() { 30 } else { 20 };
+            requests = if delay.is_some() { 40 } else { 20 };
             delays += usize::from(delay.is_some());
             assert!(!shard.waits_with(delay.unwrap_or_default(), requests));
         }

@@ -266,7 +266,7 @@ impl ShardAnswer {
             Self::Backup(page) => page.encoded_len(),
             Self::Restore(state) => state.encoded_len(),
             Self::Mirror(answer) => answer.encoded_len(),
-            Self::Redis(answer) => answer.encoded_len(),
+            Self::Redis(answer) => answer.bytes(),
             Self::Woken(woken) => woken.encoded_len(),
             Self::Prepared(Prepared { results, .. })
             | Self::Snapshot(SnapshotResults { results, .. }) => {

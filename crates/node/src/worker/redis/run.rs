@@ -68,6 +68,8 @@ pub(super) struct Runner<'a> {
     sessions: BTreeSet<u64>,
     /// The sweeper is behind, and waits for the disk. Programs that add pages have to wait too.
     is_sweeper_behind: bool,
+    /// The number of requests at the end of the queue whose keys have not been loaded.
+    unwarmed: usize,
     failure: Option<MachineError>,
 }
 
@@ -99,6 +101,7 @@ impl<'a> Runner<'a> {
             round,
             sessions,
             is_sweeper_behind: false,
+            unwarmed: usize::MAX,
             failure: None,
         }
     }
@@ -148,9 +151,10 @@ impl<'a> Runner<'a> {
 
     /// Lets the processor load the sessions and the keys of the first requests together.
     pub(super) fn warm(&mut self, queue: &VecDeque<Box<Waiting>>) {
-        if queue.len() < 2 {
+        if !(2..=self.unwarmed).contains(&queue.len()) {
             return;
         }
+        self.unwarmed = queue.len().saturating_sub(WARMED_REQUESTS);
         let requests = || queue.iter().take(WARMED_REQUESTS).map(|waiting| &*waiting.request);
         let sessions = requests().map(|request| SessionId(request.session));
         self.replica.state().warm_sessions(self.engine, sessions);

@@ -157,8 +157,8 @@ impl Turn<'_> {
         let (mut requests, mut others) = (Vec::with_capacity(queue.writes.len()), Vec::new());
         let mut in_series = 0;
         let ran = self.with_runner(true, |runner, room| {
-            runner.warm(&queue.writes);
             while !runner.is_full() {
+                runner.warm(&queue.writes);
                 let answers = runner.run_together(&mut queue.writes, room);
                 if !answers.is_empty() {
                     in_series += answers.len() as u64;

@@ -84,6 +84,17 @@ impl Connection {
         self.pipeline.first_blocking().is_some()
     }
 
+    /// Whether the output only confirms the commands of the block that runs next. The client has sent `EXEC` without waiting for these
+    /// confirmations, so the host may send them together with the block's reply.
+    #[inline]
+    #[must_use]
+    pub fn only_confirms_block(&self) -> bool {
+        const QUEUED: &[u8] = b"+QUEUED\r\n";
+        let are_queued = |rest: &[u8]| rest.chunks(QUEUED.len()).all(|reply| reply == QUEUED);
+        self.pipeline.output.strip_prefix(b"+OK\r\n").is_some_and(are_queued)
+            && self.pipeline.first_command().is_some_and(|first| first.name == "exec")
+    }
+
     /// Whether [`Self::handle_stop`] would drop commands that have arrived, or a part of a command.
     #[must_use]
     pub fn has_untaken_input(&self) -> bool {

@@ -48,3 +48,19 @@ fn the_indexes_of_the_commands_are_dense() {
     let found = command::all().map(|(_, it)| command::find(it.name.as_bytes()).unwrap().index());
     assert!(found.eq(0..command::COUNT));
 }
+
+#[test]
+fn only_the_confirmations_of_the_next_block_may_wait_for_its_reply() {
+    for (input, may_wait) in [
+        ("MULTI\nINCR a\nINCR b\nEXEC\n", true),
+        ("PING\nMULTI\nINCR a\nEXEC\n", false),
+        ("UNWATCH\nINCR a\n", false),
+        ("MULTI\nINCR a\n", false),
+    ] {
+        let (mut connection, mut sessions) =
+            (Server::connect(), ringfort_redis::connection::Sessions::new(1));
+        connection.input().extend(input.bytes());
+        connection.poll(ringfort_types::Monotonic(0), &mut sessions, &|_| 0);
+        assert_eq!(connection.only_confirms_block(), may_wait, "{input}");
+    }
+}

@@ -71,8 +71,13 @@ impl<S: CommandHandles + Shards, B: Serving> Session<'_, S, B> {
                 |key: &[u8]| broker.subscribers().receivers(key, &mut work.borrow_mut());
             let action = connection.poll(now, &mut self.sessions.borrow_mut(), &receivers);
             self.count_finished(connection, now, &mut request_time);
-            let has_output = !connection.output().is_empty();
-            self.write(socket, connection).await?;
+            let defers = matches!(action, Action::Send { .. })
+                && !self.client.has_mailbox.get()
+                && connection.only_confirms_block();
+            let has_output = !defers && !connection.output().is_empty();
+            if !defers {
+                self.write(socket, connection).await?;
+            }
             self.has_last_reply
                 .update(|has| has || has_output && self.shell.clients().is_closing.get());
             match action {

@@ -220,6 +220,8 @@ pub(crate) struct Host {
     pub(crate) streams: Queues,
     /// The tasks that wait for lines of their watches.
     pub(crate) watches: RefCell<BTreeMap<WatchId, Waker>>,
+    /// The number of requests since the start.
+    pub(crate) arrivals: Cell<u64>,
     /// When a client last began to read.
     pub(crate) last_read: Cell<Monotonic>,
     /// Whether the node is stopping.
@@ -248,6 +250,7 @@ impl Host {
             changes: WaitingChanges::default(),
             streams: Queues::default(),
             watches: RefCell::default(),
+            arrivals: Cell::default(),
             last_read: Cell::default(),
             is_stopping: Cell::default(),
         }
@@ -284,6 +287,7 @@ impl Host {
     /// Passes a client's request to this worker.
     pub(crate) fn execute(&self, context: &Context, request: KeyRequest) -> Executing {
         let (now, is_write) = (clock::now(), request.is_write());
+        self.arrivals.update(|count| count + 1);
         // A follower of changes waits for writes anyway.
         if !is_write && !matches!(request, KeyRequest::Follow(_)) {
             self.last_read.set(now);

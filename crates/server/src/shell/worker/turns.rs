@@ -42,6 +42,8 @@ const HAND_OVER_MAX: Duration = Duration::from_secs(1);
 const LONG_TURN: Duration = Duration::from_micros(500);
 /// For this long after a read, the worker leaves the syncs to the log thread, so that further reads never wait for the disk.
 const READ_MEMORY: Duration = Duration::from_secs(1);
+/// How often the sockets are polled again before a turn that will probably end with a sync.
+const ARRIVAL_POLLS_MAX: usize = 4;
 /// How often free space and the size of the data are measured, unless the worker asks earlier.
 const SPACE_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -60,6 +62,8 @@ pub(crate) struct Turns {
     /// Whether this turn may keep its last submission in `held`, so that this thread can sync the submission after the turn.
     may_hold: Cell<bool>,
     held: Cell<Option<Submission>>,
+    /// Whether this thread has synced the submission of the last turn.
+    has_synced: Cell<bool>,
     evictions: EvictionLog,
     repairs: RepairLog,
 }
@@ -83,6 +87,7 @@ impl Turns {
             handing_over,
             may_hold: Cell::default(),
             held: Cell::default(),
+            has_synced: Cell::default(),
             evictions,
             repairs: RepairLog::default(),
         }
@@ -101,6 +106,9 @@ impl Turns {
                     () = inbox.notified() => {}
                     () = alarm.wait_until(until) => {}
                 },
+            }
+            if self.has_synced.get() {
+                self.take_arrived().await;
             }
             let began = clock::now();
             // The runtime would catch a panic and go on.
@@ -169,12 +177,26 @@ impl Turns {
         }
     }
 
+    /// Lets the connections pass on the requests that have arrived meanwhile, because no request is read while this thread syncs.
+    async fn take_arrived(&self) {
+        for _ in 0..ARRIVAL_POLLS_MAX {
+            let before = self.host.arrivals.get();
+            // The runtime polls the sockets before it resumes this task.
+            tokio::task::yield_now().await;
+            if self.host.arrivals.get() == before {
+                break;
+            }
+        }
+    }
+
     /// Runs a turn. If this thread has synced the turn's submission, a second turn answers the requests at once.
     fn turn(&self, began: Monotonic) {
         self.may_hold.set(self.may_sync(began));
         self.poll();
         self.may_hold.set(false);
-        if self.held.take().is_some_and(|held| self.host.shared.log.sync_or_send(held)) {
+        self.has_synced
+            .set(self.held.take().is_some_and(|held| self.host.shared.log.sync_or_send(held)));
+        if self.has_synced.get() {
             self.poll();
         } else if clock::now().since(began) >= LONG_TURN {
             std::thread::yield_now();

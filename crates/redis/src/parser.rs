@@ -83,8 +83,9 @@ impl Parser {
     pub fn release(&mut self) {
         if self.missing == 0 {
             self.arguments.clear();
-            self.arguments.shrink_to(KEPT_WORDS_MAX);
         }
+        // An incomplete command has counted only its own words, but may have got the vector of a larger command.
+        self.arguments.shrink_to(KEPT_WORDS_MAX.max(2 * (self.arguments.len() + self.missing)));
     }
 
     /// Moves words from the input to the arguments, and returns whether the command is complete.
@@ -254,5 +255,19 @@ fn unquote<'a>(quote: u8, mut rest: &'a [u8], word: &mut Vec<u8>) -> Option<&'a 
         };
         word.push(byte);
         rest = &rest[len..];
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_incomplete_command_does_not_keep_the_vector_of_a_larger_command() {
+        let text = format!("*10000\r\n{}*1\r\n", "$0\r\n\r\n".repeat(10_000));
+        let (mut parser, mut input) = (Parser::default(), BytesMut::from(text.as_bytes()));
+        while parser.next(&mut input, usize::MAX).unwrap().is_some() {}
+        parser.release();
+        assert!(parser.arguments.capacity() <= KEPT_WORDS_MAX);
     }
 }

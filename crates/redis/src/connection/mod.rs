@@ -242,6 +242,8 @@ impl Connection {
             (Ok(answer), _) if finds_empty => self.handle_empty(&answer.empty_databases),
             (Ok(answer), _) => self.deliver(now, answer),
             (_, Some(Verdict::Fail(error))) => {
+                // Each removal of a single program would move the words of all later programs.
+                self.pipeline.queue.programs.remove_first(programs);
                 (0..programs).for_each(|_| self.finish_first_with(&Reply::error(error.clone())));
             }
             (_, Some(Verdict::GiveUp(error))) => {

@@ -93,12 +93,14 @@ pub struct RedisAnswer {
 }
 
 impl RedisAnswer {
-    /// About the length of the encoding, and never 0. Unlike the exact length, this takes no time for each reply.
+    /// At least the length of the encoding, unless a reply has megabytes. Unlike the exact length, this takes no time for each reply.
     #[inline]
     #[must_use]
     pub fn bytes(&self) -> usize {
+        const OTHER_FIELDS_BYTES_MAX: usize = 64;
         let ending = self.ending.as_ref().map_or(0, Ending::encoded_len);
-        4 + self.replies.len() + self.lengths.len() + ending + self.empty_databases.len()
+        let numbers = self.lengths.len() + self.empty_databases.len();
+        OTHER_FIELDS_BYTES_MAX + self.replies.len() + 3 * numbers + ending
     }
 }
 

@@ -81,11 +81,7 @@ fn a_script_cannot_catch_the_end_of_its_trial() {
 #[cfg(feature = "lua")]
 #[test]
 fn a_script_that_writes_by_chance_keeps_its_probability() {
-    let chances = [
-        "math.random(10) == 1",
-        "redis.call('SRANDMEMBER', 'digits') == '1'",
-        "redis.call('TIME')[2] % 10 == 1",
-    ];
+    let chances = ["math.random(10) == 1", "redis.call('SRANDMEMBER', 'digits') == '1'"];
     for chance in chances {
         let mut client = Client::new();
         client.run("SADD digits 0 1 2 3 4 5 6 7 8 9");
@@ -97,4 +93,11 @@ fn a_script_that_writes_by_chance_keeps_its_probability() {
         let count: u32 = client.run("INCRBY n 0").0.trim_matches([':', ' ']).parse().unwrap();
         assert!((60..140).contains(&count), "{chance}: {count}");
     }
+}
+
+#[cfg(feature = "lua")]
+#[test]
+fn a_script_that_reads_the_time_is_never_a_trial() {
+    let script = "EVAL \"return redis.call('TIME')[2] % 100 == 0\" 0";
+    assert_eq!(Client::new().requests(script, 6), "wwwwww");
 }

@@ -2,6 +2,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ringfort_node::NodeGuard;
+use ringfort_raft::Reads;
 use ringfort_request::redis::RedisRequest;
 use ringfort_request::{
     Code, Identity, MirrorAction, MirrorStep, NewRole, ShardRole, ShardStep, ShardWrite,
@@ -471,7 +472,6 @@ fn an_idle_shard_that_is_no_primary_says_so_at_the_first_attempt_of_a_write() {
 
 #[test]
 fn a_pop_from_an_empty_list_needs_no_round_unless_reads_rely_on_leases() {
-    use ringfort_raft::Reads;
     for (reads, expected_rounds) in [(Reads::Index, 0), (Reads::Lease, 1)] {
         let mut scene = Scene::with(0, 3, |run| run.mix.set_reads(reads));
         let rounds = |scene: &Scene| -> u64 {

@@ -75,6 +75,7 @@ impl LogHandle {
             self.send(LogInput::Submit(submission));
             return false;
         };
+        writer.figures.worker_syncs += 1;
         writer.handle(LogInput::Submit(submission));
         writer.settle();
         let (timer, mut slot) = (writer.log.poll_timer(), self.lock());

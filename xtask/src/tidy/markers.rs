@@ -142,6 +142,7 @@ const SLEEPS: &[(&str, &str)] = &[
     ),
     ("crates/server/src/services/redis/http.rs", "the pause before a retry"),
     ("crates/server/src/services/redis/session.rs", "the pause before a retry"),
+    ("crates/server/src/shell/worker/alarm.rs", "the time at which a turn is due"),
     ("crates/server/src/services/redis/socket.rs", "the pause before memory is asked for again"),
     ("testing/system/tests/server/crash/cycles.rs", "a crash comes at a random moment"),
     ("testing/faults/src/episode.rs", "an episode has a length in time"),

@@ -109,7 +109,6 @@ impl RedisMetrics {
         ] {
             gauge(encoder, &format!("ringfort_redis_{name}"), help, value)?;
         }
-        let sum = |of: fn(&WorkerStats) -> u64| workers.iter().map(of).sum();
         for (name, help, value) in [
             (
                 "subscriber_messages",
@@ -135,54 +134,10 @@ impl RedisMetrics {
             ),
             ("received_bytes", "Bytes that Redis clients have sent", self.input_bytes),
             ("sent_bytes", "Bytes that were sent to Redis clients", self.output_bytes),
-            (
-                "keys_expired",
-                "Redis keys that have expired while this node led their shard",
-                sum(|of| of.rounds.expired),
-            ),
-            (
-                "answers_discarded",
-                "Large answers to Redis writes that this node discarded as their leader, because their connections were gone",
-                sum(|of| of.rounds.answers_discarded),
-            ),
-            (
-                "rounds",
-                "Rounds in which this node ran Redis commands as their leader",
-                sum(|of| of.rounds.rounds),
-            ),
-            (
-                "round_requests",
-                "Redis requests that ran in this node's rounds. A request has the pipelined commands of one connection",
-                sum(|of| of.rounds.requests),
-            ),
-            (
-                "trials",
-                "Redis requests that this node ran as their leader without a log entry, because similar requests had changed nothing",
-                sum(|of| of.rounds.trials),
-            ),
-            (
-                "trials_failed",
-                "Redis requests that this node began without a log entry, and that had to be sent again to be logged",
-                sum(|of| of.rounds.failed_trials),
-            ),
-            (
-                "requests_replayed",
-                "Repeated Redis requests that got their remembered answer",
-                sum(|of| of.rounds.replayed),
-            ),
-            (
-                "requests_paused",
-                "Redis requests that waited for a lock, the disk or free space",
-                sum(|of| of.rounds.paused),
-            ),
-            (
-                "pages_swept",
-                "Pages of removed Redis collections that this node deleted as their leader",
-                sum(|of| of.rounds.swept),
-            ),
         ] {
             counter(encoder, &format!("ringfort_redis_{name}"), help, value)?;
         }
+        encode_rounds(workers, encoder)?;
         let help = "Redis commands that were answered, by `command`";
         self.by_command(encoder, "ringfort_redis_commands", help, |counts| counts.calls)?;
         let help = "Redis commands that were answered with an error, by `command`";
@@ -203,6 +158,61 @@ impl RedisMetrics {
         }
         Ok(())
     }
+}
+
+/// The counters of this node as a leader.
+fn encode_rounds(workers: &[WorkerStats], encoder: &mut DescriptorEncoder<'_>) -> Encoded {
+    let sum = |of: fn(&WorkerStats) -> u64| workers.iter().map(of).sum();
+    for (name, help, value) in [
+        (
+            "keys_expired",
+            "Redis keys that have expired while this node led their shard",
+            sum(|of| of.rounds.expired),
+        ),
+        (
+            "answers_discarded",
+            "Large answers to Redis writes that this node discarded as their leader, because their connections were gone",
+            sum(|of| of.rounds.answers_discarded),
+        ),
+        (
+            "rounds",
+            "Rounds in which this node ran Redis commands as their leader",
+            sum(|of| of.rounds.rounds),
+        ),
+        (
+            "round_requests",
+            "Redis requests that ran in this node's rounds. A request has the pipelined commands of one connection",
+            sum(|of| of.rounds.requests),
+        ),
+        (
+            "trials",
+            "Redis requests that this node ran as their leader without a log entry, because similar requests had changed nothing",
+            sum(|of| of.rounds.trials),
+        ),
+        (
+            "trials_failed",
+            "Redis requests that this node began without a log entry, and that had to be sent again to be logged",
+            sum(|of| of.rounds.failed_trials),
+        ),
+        (
+            "requests_replayed",
+            "Repeated Redis requests that got their remembered answer",
+            sum(|of| of.rounds.replayed),
+        ),
+        (
+            "requests_paused",
+            "Redis requests that waited for a lock, the disk or free space",
+            sum(|of| of.rounds.paused),
+        ),
+        (
+            "pages_swept",
+            "Pages of removed Redis collections that this node deleted as their leader",
+            sum(|of| of.rounds.swept),
+        ),
+    ] {
+        counter(encoder, &format!("ringfort_redis_{name}"), help, value)?;
+    }
+    Ok(())
 }
 
 /// Encodes the metrics of long programs. The programs in `running` hold a database now.

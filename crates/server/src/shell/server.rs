@@ -9,11 +9,10 @@ use ringfort_listener::certificates::{CertificateMonitor, Certificates};
 use ringfort_listener::clock;
 use ringfort_listener::limits;
 use ringfort_node::creation_submission;
-use ringfort_node::host::{GroupWrite, Headroom};
+use ringfort_node::host::GroupWrite;
 use tokio::sync::{mpsc, watch};
 
-use crate::metrics::LogFigures;
-use crate::options::{EngineKind, ServerOptions};
+use crate::options::ServerOptions;
 use crate::phase::Phase;
 use crate::services::accounts::AccountsCopy;
 use crate::services::redis::state::RedisState;
@@ -134,21 +133,11 @@ impl Server {
         let workers = spawner.spawn(parts, control, handoffs)?;
         drop((opened, done, engine_jobs)); // Now the receivers notice if a worker ends early.
         let created = await_openings(&openings, workers.len())?;
-        let writer = LogWriter {
-            log,
-            disk: disk.clone(),
-            to_self: to_log.inbox.clone(),
-            background: to_background,
-            published: Arc::clone(&shared.log_stats),
-            listener: Box::new(LogEvents { shared, groups_created }),
-            log_bytes_min: options.storage.log_bytes,
-            flushes_stores: options.storage.engine == EngineKind::Memory,
-            segment_bytes: options.storage.segment_bytes,
-            headroom: Headroom::default(),
-            holdings: Default::default(),
-            figures: LogFigures::default(),
-            pace: Default::default(),
-        };
+        let (senders, published) =
+            ((to_log.inbox.clone(), to_background), Arc::clone(&shared.log_stats));
+        let listener = Box::new(LogEvents { shared, groups_created });
+        let writer =
+            LogWriter::new(log, disk.clone(), senders, published, listener, &options.storage);
         let log_thread = to_log.start(writer, log_inbox).map_err(no_thread)?;
         write_creations(created, &to_log, &creation_durable)?;
         note_created_groups(&mut disk, &mut membership.identity)?;

@@ -13,6 +13,7 @@ use ringfort_node::log_target;
 
 use crate::fatal;
 use crate::metrics::{LogFigures, PublishedLogStats};
+use crate::options::{EngineKind, StorageOptions};
 use crate::shell::storage::background::Job;
 use crate::shell::storage::disk::FileDisk;
 use crate::shell::storage::sync_pace::SyncPace;
@@ -54,28 +55,53 @@ pub(crate) trait LogListener: Send + 'static {
 
 /// The log, and everything that writing it needs.
 pub(crate) struct LogWriter {
-    pub(crate) log: FileLog,
-    pub(crate) disk: FileDisk,
+    pub(super) log: FileLog,
+    disk: FileDisk,
     /// The inbox of the log thread, for completions from the background.
-    pub(crate) to_self: Sender<LogInput>,
-    pub(crate) background: Sender<Job>,
-    pub(crate) listener: Box<dyn LogListener>,
+    to_self: Sender<LogInput>,
+    background: Sender<Job>,
+    listener: Box<dyn LogListener>,
     /// The log is allowed this size, or that of the data if that is larger and flushes write whole stores.
-    pub(crate) log_bytes_min: u64,
+    log_bytes_min: u64,
     /// Whether a flush writes the whole store, not only what has changed.
-    pub(crate) flushes_stores: bool,
+    flushes_stores: bool,
     /// Size of a segment.
-    pub(crate) segment_bytes: u64,
+    segment_bytes: u64,
     /// As of the log's last event.
-    pub(crate) headroom: Headroom,
-    pub(crate) holdings: BTreeMap<SourceId, Holdings>,
-    pub(crate) figures: LogFigures,
-    pub(crate) pace: SyncPace,
+    headroom: Headroom,
+    holdings: BTreeMap<SourceId, Holdings>,
+    pub(super) figures: LogFigures,
+    pub(super) pace: SyncPace,
     /// Where other threads read the log's counters and figures.
-    pub(crate) published: Arc<PublishedLogStats>,
+    published: Arc<PublishedLogStats>,
 }
 
 impl LogWriter {
+    pub(crate) fn new(
+        log: FileLog,
+        disk: FileDisk,
+        (to_self, background): (Sender<LogInput>, Sender<Job>),
+        published: Arc<PublishedLogStats>,
+        listener: Box<dyn LogListener>,
+        options: &StorageOptions,
+    ) -> Self {
+        Self {
+            log,
+            disk,
+            to_self,
+            background,
+            listener,
+            log_bytes_min: options.log_bytes,
+            flushes_stores: options.engine == EngineKind::Memory,
+            segment_bytes: options.segment_bytes,
+            headroom: Headroom::default(),
+            holdings: BTreeMap::new(),
+            figures: LogFigures::default(),
+            pace: SyncPace::default(),
+            published,
+        }
+    }
+
     /// Passes an input to the log. [`Self::settle`] has to follow.
     pub(super) fn handle(&mut self, input: LogInput) {
         let now = clock::now();

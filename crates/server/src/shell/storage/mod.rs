@@ -14,4 +14,4 @@ pub(crate) mod log_events;
 pub(crate) mod log_thread;
 pub(crate) mod log_writer;
 pub(crate) mod memory;
-pub(crate) mod sync_pace;
+mod sync_pace;

@@ -297,15 +297,7 @@ impl Turns {
                     pass(driver, clock::now(), Input::Unsent { to, channel, frame, why });
                 }
             }
-            Output::Submit(submission) => {
-                host.unsynced.borrow_mut().submitted(&submission);
-                let send = |submission| host.shared.log.send(LogInput::Submit(submission));
-                self.held.take().into_iter().for_each(send);
-                match self.may_hold.get() && !submission.source.is_bulk() {
-                    true => self.held.set(Some(submission)),
-                    false => send(submission),
-                }
-            }
+            Output::Submit(submission) => self.submit(submission),
             Output::Disk(owner, request) => {
                 let inbox = host.inbox().clone();
                 let done = Box::new(move |completion| {
@@ -381,6 +373,17 @@ impl Turns {
             Output::Message(message) | Output::CatalogError(message) => {
                 tracing::warn!(worker = host.number, "{message}");
             }
+        }
+    }
+
+    /// Passes a submission to the log thread, or holds it until the end of the turn.
+    fn submit(&self, submission: Submission) {
+        self.host.unsynced.borrow_mut().submitted(&submission);
+        let send = |submission| self.host.shared.log.send(LogInput::Submit(submission));
+        self.held.take().into_iter().for_each(send);
+        match self.may_hold.get() && !submission.source.is_bulk() {
+            true => self.held.set(Some(submission)),
+            false => send(submission),
         }
     }
 

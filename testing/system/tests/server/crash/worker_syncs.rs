@@ -8,10 +8,11 @@ use ringfort_testkit::{Server, ServerOptions, ShimOptions, wait_until};
 use tempfile::TempDir;
 
 /// A node whose data directory is in memory, so that its syncs are fast on any machine.
-fn start(workers: &str) -> Result<(Server, TempDir)> {
+fn start(workers: &str) -> Result<(TempDir, Server)> {
     let directory = TempDir::new_in("/dev/shm")?;
     let options = ServerOptions::new().data_dir(directory.path()).set("server.workers", workers);
-    Ok((options.shim(ShimOptions::default()).start()?, directory))
+    let server = options.shim(ShimOptions::default()).start()?;
+    Ok((directory, server))
 }
 
 fn worker_syncs(client: &mut HttpClient) -> Result<u64> {
@@ -28,7 +29,7 @@ fn put(client: &mut HttpClient, number: usize) -> Result<()> {
 
 #[test]
 fn a_write_that_the_worker_has_synced_survives_kill_9() -> Result<()> {
-    let (mut server, _directory) = start("1")?;
+    let (_directory, mut server) = start("1")?;
     let (mut client, mut written) = (server.client(), 0);
     wait_until("the worker to sync 100 times", Duration::from_secs(120), || {
         (written..written + 200).try_for_each(|number| put(&mut client, number))?;
@@ -48,7 +49,7 @@ fn a_write_that_the_worker_has_synced_survives_kill_9() -> Result<()> {
 #[test]
 fn no_worker_syncs_beside_a_reader_or_another_worker() -> Result<()> {
     for (workers, reads) in [("1", true), ("2", false)] {
-        let (server, _directory) = start(workers)?;
+        let (_directory, server) = start(workers)?;
         let mut client = server.client();
         let before = worker_syncs(&mut client)?;
         for number in 0..500 {

@@ -100,7 +100,8 @@ impl Scene {
     pub(super) fn invite_trials(&mut self, node: usize, command: &str) -> usize {
         let client = self.begin(node, "PING");
         self.reply(client, TIMEOUT);
-        for _ in 0..3 {
+        // The first call of a script stores that script.
+        for _ in 0..4 {
             self.send(client, command);
             self.reply(client, TIMEOUT).expect("the command is answered");
         }

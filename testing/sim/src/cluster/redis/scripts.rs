@@ -1,20 +1,21 @@
 //! For each guard of Redis commands, a script that fails without the guard. Random faults produce some of these situations too rarely.
 
 use ringfort_node::NodeGuard;
+use ringfort_raft::Reads;
 use ringfort_request::{Condition, Operation};
 
 use super::scene::{SHARDS, Scene, database_in};
 use super::task::{count, delete_range, key, put, txn, write};
 use super::{edits, long, require};
-use crate::cluster::Mutant;
 use crate::cluster::mix::{MILLI, SECOND};
 use crate::cluster::report::Violation;
 use crate::cluster::script::TIMEOUT;
+use crate::cluster::{Mutant, Run};
 
 pub(super) type Script = fn(&mut Scene) -> Result<(), Violation>;
 
 /// Each script with its guard and its number of nodes.
-const SCRIPTS: [(NodeGuard, usize, Script); 13] = [
+const SCRIPTS: [(NodeGuard, usize, Script); 12] = [
     (NodeGuard::RoundsWaitForWrites, 3, increment_after_a_pending_write),
     (NodeGuard::RoundsWaitForWrites, 3, push_during_a_range_delete),
     (NodeGuard::RoundsGetTheirTurn, 3, write_among_endless_writes),
@@ -22,12 +23,17 @@ const SCRIPTS: [(NodeGuard, usize, Script); 13] = [
     (NodeGuard::RoundsWaitForLocks, 3, read_after_a_transaction),
     (NodeGuard::RoundsRememberAnswers, 3, lose_the_leader_between_commit_and_reply),
     (NodeGuard::RedisReadsAreConfirmed, 3, read_at_a_new_leader),
-    (NodeGuard::RedisReadsAreConfirmed, 3, try_a_pop_at_a_new_leader),
     (NodeGuard::RedisExpiryIsLogged, 1, lose_power_after_an_expiry),
     (NodeGuard::RedisExpiryIsLogged, 1, lose_power_after_a_trial_of_an_expired_key),
     (NodeGuard::WatchSeesRemovals, 3, watch_a_key_that_comes_and_goes),
     (NodeGuard::PagesAreSwept, 3, lose_the_leader_after_deleting_collections),
     (NodeGuard::WaitsLookAtTheirKeys, 3, push_between_a_pop_and_its_wait),
+];
+
+/// The scripts that need trials on several nodes, and therefore `read_index`. Programs become long as in the scripts of long programs.
+const TRIAL_SCRIPTS: [(NodeGuard, usize, Script); 2] = [
+    (NodeGuard::RedisReadsAreConfirmed, 3, try_a_pop_at_a_new_leader),
+    (NodeGuard::TrialsAvoidLongPrograms, 3, long::scripts::kill_after_fruitless_kills),
 ];
 
 /// A delay of frames that is far longer than a turn or a sync, and well within a lease.
@@ -42,13 +48,20 @@ pub(in crate::cluster) fn play(mutant: Mutant, seed: u64) -> Option<Result<(), V
 /// The guard of each script, and a function that plays the script with a seed and a mutant.
 pub(super) fn all()
 -> impl Iterator<Item = (NodeGuard, impl Fn(u64, Option<Mutant>) -> Result<(), Violation>)> {
-    let long = long::scripts::SCRIPTS.map(|it| (it, true));
-    SCRIPTS.map(|it| (it, false)).into_iter().chain(long).map(
-        |((guard, nodes, script), is_long)| {
+    let long = long::scripts::SCRIPTS.map(|it| (it, true, Reads::Lease));
+    let trials = TRIAL_SCRIPTS.map(|it| (it, true, Reads::Index));
+    SCRIPTS.map(|it| (it, false, Reads::Lease)).into_iter().chain(long).chain(trials).map(
+        |((guard, nodes, script), is_long, reads)| {
             let play = move |seed, mutant| {
+                let prepare = |run: &mut Run| {
+                    run.options.mutant = mutant;
+                    if reads != run.mix.settings.reads {
+                        run.mix.set_reads(reads);
+                    }
+                };
                 script(&mut match is_long {
-                    true => Scene::long(seed, nodes, |run| run.options.mutant = mutant),
-                    false => Scene::new(seed, nodes, mutant),
+                    true => Scene::long(seed, nodes, prepare),
+                    false => Scene::with(seed, nodes, prepare),
                 })
             };
             (guard, play)

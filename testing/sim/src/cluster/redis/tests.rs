@@ -299,7 +299,7 @@ fn the_answers_for_connections_that_are_gone_make_room_after_an_election_too() {
 
 #[test]
 fn many_workers_on_many_queues_all_wait_at_the_leader() {
-    let mut scene = Scene::new(2, 1, None);
+    let mut scene = Scene::new(0, 1, None);
     let queues = String::from_iter((0..300).map(|queue| format!(" queue{queue}")));
     let workers =
         Vec::from_iter((0..500).map(|own| scene.begin(0, &format!("BRPOP{queues} own{own} 0"))));

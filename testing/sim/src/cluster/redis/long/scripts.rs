@@ -14,13 +14,12 @@ use crate::cluster::report::Violation;
 use crate::cluster::script::TIMEOUT;
 
 /// Each script with its guard and its number of nodes.
-pub(in crate::cluster::redis) const SCRIPTS: [(NodeGuard, usize, Script); 6] = [
+pub(in crate::cluster::redis) const SCRIPTS: [(NodeGuard, usize, Script); 5] = [
     (NodeGuard::ProgramsWaitForLongOnes, 1, increment_beside_a_program),
     (NodeGuard::LongProgramsStopTime, 1, pass_a_deadline_within_a_program),
     (NodeGuard::LongProgramsAreInDoubt, 3, outlast_the_patience_of_a_connection),
     (NodeGuard::LongProgramsAreInherited, 3, lose_the_leader_after_the_commit),
     (NodeGuard::CutsHaveWholePrograms, 3, cut_after_the_commit),
-    (NodeGuard::TrialsAvoidLongPrograms, 3, kill_after_fruitless_kills),
 ];
 
 /// Takes thousands of slices. Returns the new count, and whether the key `lease` exists at the end.
@@ -84,7 +83,9 @@ fn increment_beside_a_program(scene: &mut Scene) -> Result<(), Violation> {
 }
 
 /// The last `SCRIPT KILL` begins as a trial. The next leader must not run the killed program again.
-fn kill_after_fruitless_kills(scene: &mut Scene) -> Result<(), Violation> {
+pub(in crate::cluster::redis) fn kill_after_fruitless_kills(
+    scene: &mut Scene,
+) -> Result<(), Violation> {
     let client = scene.invite_trials(scene.leader, "SCRIPT KILL");
     let holder = scene.hold();
     scene.run.network.slow(scene.leader, scene.follower, 500 * MILLI);

@@ -67,7 +67,7 @@ fn a_program_runs_once_and_keeps_its_reply_whenever_its_leader_is_lost() {
 
 #[test]
 fn a_locked_database_is_busy_until_script_kill_and_cannot_overload_its_neighbour() {
-    let mut scene = Scene::long(2, 1, |run| run.mix.requests_max = 32);
+    let mut scene = Scene::long(0, 1, |run| run.mix.requests_max = 32);
     let holder = scene.hold();
     let waiting = [(); 40].map(|()| scene.begin(0, "INCR count"));
     scene.pass(100 * MILLI);

@@ -122,6 +122,12 @@ fn a_disk_that_takes_no_more_files_refuses_puts_and_heals() -> Result<()> {
 fn a_quota_that_shows_at_the_sync_refuses_puts_and_heals() -> Result<()> {
     let options = with_small_segments(ServerOptions::new()).shim(ShimOptions::default());
     let mut server = options.start()?;
+    // A single put would fill the short segment of a start, and a log without any space refuses deletes too.
+    wait_until("the first whole segment", DEADLINE, || {
+        let metrics = server.client().get("/metrics")?.text();
+        let room = metrics.lines().find_map(|it| it.strip_prefix("ringfort_log_room_bytes "));
+        Ok(room.and_then(|bytes| bytes.parse::<u64>().ok()).filter(|bytes| *bytes > FILE_BYTES))
+    })?;
     server.set_quota_reached(true)?;
     let result = run(&mut server, |server| {
         ensure!(server.shim_stats()?.failures_injected > 0, "no sync has failed");

@@ -33,6 +33,7 @@ impl Answers<'_> {
     }
 
     /// Answers a request. `stages` are those of its round.
+    #[expect(clippy::boxed_local, reason = "all callers have the box, and the request is large")]
     pub(super) fn answer_redis(
         &mut self,
         waiting: Box<Waiting>,

@@ -152,7 +152,7 @@ impl Queue {
     }
 
     /// Ends pauses, and removes the requests whose time has passed.
-    pub(super) fn handle_tick(&mut self, now: Monotonic) -> Vec<Box<Waiting>> {
+    pub(super) fn handle_tick(&mut self, now: Monotonic) -> VecDeque<Box<Waiting>> {
         let is_late = |waiting: &Waiting| waiting.is_late(now);
         let goes_on = |(pause, waiting): &mut (Pause, Box<Waiting>)| {
             matches!(pause, Pause::Fetches(_)) && !is_late(waiting)
@@ -160,16 +160,16 @@ impl Queue {
         let fetching = Vec::from_iter(self.paused.extract_if(.., goes_on));
         if self.paused.is_empty() && !self.reads.iter().chain(&self.writes).any(|it| is_late(it)) {
             self.paused = fetching;
-            return Vec::new();
+            return VecDeque::new();
         }
-        let (late, others): (Vec<_>, Vec<_>) =
+        let (late, others): (VecDeque<_>, VecDeque<_>) =
             self.take_all().into_iter().partition(|it| is_late(it));
         others.into_iter().for_each(|waiting| self.push(waiting, None));
         self.paused = fetching;
         late
     }
 
-    pub(super) fn take_all(&mut self) -> Vec<Box<Waiting>> {
+    pub(super) fn take_all(&mut self) -> VecDeque<Box<Waiting>> {
         let paused = self.paused.drain(..).map(|(_, waiting)| waiting);
         paused.chain(self.reads.drain(..)).chain(self.writes.drain(..)).collect()
     }

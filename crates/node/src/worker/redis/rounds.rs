@@ -1,6 +1,6 @@
 //! Owns the Redis requests of a worker until they are answered: the queues, the rounds in the log, and the long programs.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -225,10 +225,10 @@ impl Rounds {
         replicas: &Replicas,
         disk: &DiskAdmission,
         is_flushing: bool,
-    ) -> Vec<Box<Waiting>> {
+    ) -> VecDeque<Box<Waiting>> {
         self.exemptions.replies.handle_tick(now, is_flushing);
         let late =
-            Vec::from_iter(self.queues.values_mut().flat_map(|queue| queue.handle_tick(now)));
+            VecDeque::from_iter(self.queues.values_mut().flat_map(|queue| queue.handle_tick(now)));
         self.exemptions.handle_tick(config, replicas, disk);
         self.unswept.retain(|group| {
             let Ok(open) = replicas.get(*group) else { return false };

@@ -27,7 +27,7 @@ impl Alarm {
         match self.timer.wait_until(time).await {
             Ok(()) => return,
             Err(error) => {
-                tracing::debug!(%error, "a wait uses a coarse timer, because the fine timer has failed")
+                tracing::debug!(%error, "a wait uses a coarse timer, because the fine timer has failed");
             }
         }
         tokio::time::sleep(time.since(clock::now())).await;

@@ -10,11 +10,11 @@ use ringfort_types::{FeatureLevel, ShardId};
 
 use super::audit::CLIENT;
 use super::{Link, Next, Value, require};
+use crate::cluster::Run;
 use crate::cluster::mix::SECOND;
 use crate::cluster::node::{ClientRequest, Reply};
 use crate::cluster::report::Violation;
 use crate::cluster::script::{TIMEOUT, usual_cluster};
-use crate::cluster::{Mutant, Run};
 
 pub(super) const SHARDS: u32 = 4;
 
@@ -48,7 +48,8 @@ pub(super) fn database_in(shard: u32) -> u32 {
 }
 
 impl Scene {
-    pub(super) fn new(seed: u64, nodes: usize, mutant: Option<Mutant>) -> Self {
+    #[cfg(test)]
+    pub(super) fn new(seed: u64, nodes: usize, mutant: Option<crate::cluster::Mutant>) -> Self {
         Self::with(seed, nodes, |run| run.options.mutant = mutant)
     }
 

@@ -12,6 +12,7 @@ use ringfort_types::ShardId;
 use super::scene::{SHARDS, Scene, database_in};
 use super::scripts;
 use crate::cluster::mix::{MILLI, SECOND};
+use crate::cluster::node::ClusterNode;
 use crate::cluster::observed_engine::FAILING_READ;
 use crate::cluster::report::Count;
 use crate::cluster::script::TIMEOUT;
@@ -476,7 +477,7 @@ fn a_pop_from_an_empty_list_needs_no_round_unless_reads_rely_on_leases() {
         let mut scene = Scene::with(0, 3, |run| run.mix.set_reads(reads));
         let rounds = |scene: &Scene| -> u64 {
             let processes = scene.run.machines.iter().flat_map(|it| &it.process);
-            processes.flat_map(|it| it.worker_stats()).map(|it| it.rounds.rounds).sum()
+            processes.flat_map(ClusterNode::worker_stats).map(|it| it.rounds.rounds).sum()
         };
         let client = scene.invite_trials(scene.follower, "RPOP list");
         let before = rounds(&scene);

@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use ringfort_testkit::http::HttpClient;
-use ringfort_testkit::{Server, ServerOptions, ShimOptions, wait_until};
+use ringfort_testkit::{Server, ServerOptions, wait_until};
 use tempfile::TempDir;
 
 /// A node whose data directory is in memory, so that its syncs are fast on any machine.
 fn start(workers: &str) -> Result<(TempDir, Server)> {
     let directory = TempDir::new_in("/dev/shm")?;
     let options = ServerOptions::new().data_dir(directory.path()).set("server.workers", workers);
-    let server = options.shim(ShimOptions::default()).start()?;
+    let server = options.start()?;
     Ok((directory, server))
 }
 

@@ -3,10 +3,12 @@
 mod text;
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use ringfort_testkit::ServerOptions;
 use ringfort_testkit::http::{HttpClient, Request, Response};
+use ringfort_testkit::{ServerOptions, wait_until};
+use ringfort_types::FeatureLevel;
 
 pub(crate) use text::{Family, parse};
 
@@ -34,15 +36,12 @@ fn value(families: &BTreeMap<String, Family>, name: &str, labels: &[(&str, &str)
 fn metrics_are_prometheus_text_and_count_what_happened() -> Result<()> {
     let server = ServerOptions::new().with_production_defaults().start()?;
     let mut client = server.client();
-    // Answered once the new cluster has written its feature level to the catalog: an entry that would count below.
-    let settled = client.send(&Request {
-        method: "PATCH",
-        target: "/v1/cluster/settings?dry_run=true",
-        headers: &[("content-type", "application/json")],
-        body: br#"{"balancer":"on"}"#,
+    // A new cluster writes its feature level to the catalog, and that entry would count below.
+    let before = wait_until("the newest feature level", Duration::from_secs(30), || {
+        let families = scrape(&mut client)?;
+        let level = value(&families, "ringfort_cluster_feature_level", &[])?;
+        Ok((level >= f64::from(FeatureLevel::NEWEST.0)).then_some(families))
     })?;
-    ensure!(settled.status == 200, "{}", settled.text());
-    let before = scrape(&mut client)?;
     for number in 0..10 {
         let put = client.put(&format!("metrics/{number}"), b"0123456789")?;
         ensure!(put.status == 200, "{} {}", put.status, put.text());

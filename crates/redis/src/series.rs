@@ -93,7 +93,8 @@ fn adds_to(program: Program<'_>, name: Option<&Bytes>) -> bool {
     key_of(program) == name && command_of(program).is_some()
 }
 
-/// The call of a program that is a plain command. A command that is known to join no series has none, which saves comparing its key.
+/// The call of a program that is a plain command. Returns `None` for a command that is known to join no series,
+/// which saves comparing its key.
 #[inline]
 fn call_of(program: Program<'_>) -> Option<Call<'_>> {
     let call = program.single_call()?;

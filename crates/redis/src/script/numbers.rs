@@ -3,7 +3,7 @@
 /// Doubles represent all whole numbers below this one exactly.
 const EXACT_END: f64 = (1_u64 << 53) as f64;
 
-/// The integer with 64 bits that has the same value. A negative zero has none.
+/// The integer with 64 bits that has the same value. No integer stands for a negative zero.
 #[expect(clippy::cast_possible_truncation, reason = "the result is compared with the number")]
 #[inline]
 pub(super) fn whole(number: f64) -> Option<i64> {

@@ -132,7 +132,7 @@ impl LogWriter {
         log_target(self.log_bytes_min, data, growth, self.segment_bytes)
     }
 
-    /// Executes disk requests and passes events on until the log has none left.
+    /// Executes disk requests and passes events on until the log has no request or event left.
     pub(super) fn settle(&mut self) {
         loop {
             // Before the events: a client that has its answer finds its sync counted.

@@ -319,10 +319,10 @@ static int is_over_quota(struct held_file *file) {
 
 int held_sync(struct held_file *file) {
     static _Atomic uint64_t syncs_asked;
-    if (shim_config.skip_syncs) return 0;
     uint64_t count = atomic_fetch_add(&syncs_asked, 1) + 1;
     hold();
     held_delay(shim_config.sync_delay_us, &shim_stats->sync_delay_us);
+    if (shim_config.skip_syncs) return 0;
     if (shim_config.fail_sync && count > shim_config.fail_sync) atomic_fetch_add(&shim_stats->syncs_after_failure, 1);
     pthread_mutex_lock(&file->lock);
     int result;

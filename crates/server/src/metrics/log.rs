@@ -50,8 +50,6 @@ impl PublishedLogStats {
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct LogFigures {
     syncs: Latencies,
-    /// The number of times that a worker has borrowed the log's writer.
-    pub(crate) worker_syncs: u64,
     /// The slowest recent sync, and when it ended.
     slowest: (Monotonic, Duration),
     /// Bytes of each batch, padding included; they are multiples of 512.
@@ -95,8 +93,6 @@ fn encode_batches(
     encoder: &mut DescriptorEncoder<'_>,
 ) -> Encoded {
     counter(encoder, "ringfort_log_syncs", "Syncs of log segments", log.syncs)?;
-    let help = "Writes to the log that a worker has synced by itself instead of the log thread";
-    counter(encoder, "ringfort_log_worker_syncs", help, figures.worker_syncs)?;
     let (name, help) = ("ringfort_log_sync_duration", "Time that a sync of the log took");
     let unit = Some(&Unit::Seconds);
     figures.syncs.encode(encoder.encode_descriptor(name, help, unit, MetricType::Histogram)?)?;

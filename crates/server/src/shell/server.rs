@@ -9,10 +9,11 @@ use ringfort_listener::certificates::{CertificateMonitor, Certificates};
 use ringfort_listener::clock;
 use ringfort_listener::limits;
 use ringfort_node::creation_submission;
-use ringfort_node::host::GroupWrite;
+use ringfort_node::host::{GroupWrite, Headroom};
 use tokio::sync::{mpsc, watch};
 
-use crate::options::ServerOptions;
+use crate::metrics::LogFigures;
+use crate::options::{EngineKind, ServerOptions};
 use crate::phase::Phase;
 use crate::services::accounts::AccountsCopy;
 use crate::services::redis::state::RedisState;
@@ -31,8 +32,7 @@ use crate::shell::storage::disk::FileDisk;
 use crate::shell::storage::disk_space::DiskSpace;
 use crate::shell::storage::engine_jobs::EngineJobs;
 use crate::shell::storage::log_events::LogEvents;
-use crate::shell::storage::log_thread::LogHandle;
-use crate::shell::storage::log_writer::{LogInput, LogWriter};
+use crate::shell::storage::log_thread::{LogInput, LogThread};
 use crate::shell::storage::memory::MemoryMonitor;
 use crate::shell::worker::host::{DiskNeeds, Shared};
 use crate::shell::worker::inbox::Inbox;
@@ -47,7 +47,7 @@ pub struct Server {
     phase: watch::Sender<Phase>,
     /// Each worker signals the end of its hand-over, and the end of its connections.
     workers_done: Receiver<()>,
-    log: LogHandle,
+    log: Sender<LogInput>,
     workers: Vec<JoinHandle<()>>,
     log_thread: JoinHandle<()>,
     disk_threads: Vec<JoinHandle<()>>,
@@ -85,8 +85,7 @@ impl Server {
         phase.send_replace(Phase::Opening);
         let Reopened { log, parts, opener, control, info, tables, refusals } =
             reopen_node(options, &mut disk, &mut membership, &phase, &memory)?;
-        let ((to_log, log_inbox), (groups_created, creation_durable)) =
-            (LogHandle::new(), channel());
+        let ((to_log, log_inbox), (groups_created, creation_durable)) = (channel(), channel());
         let (engine_jobs, mut disk_threads) = EngineJobs::start().map_err(no_thread)?;
         let to_background = start_background(&disk, &engine_jobs, &mut disk_threads)?;
         let started = clock::now();
@@ -133,12 +132,21 @@ impl Server {
         let workers = spawner.spawn(parts, control, handoffs)?;
         drop((opened, done, engine_jobs)); // Now the receivers notice if a worker ends early.
         let created = await_openings(&openings, workers.len())?;
-        let (senders, published) =
-            ((to_log.inbox.clone(), to_background), Arc::clone(&shared.log_stats));
-        let listener = Box::new(LogEvents { shared, groups_created });
-        let writer =
-            LogWriter::new(log, disk.clone(), senders, published, listener, &options.storage);
-        let log_thread = to_log.start(writer, log_inbox).map_err(no_thread)?;
+        let log_thread = LogThread {
+            log,
+            disk: disk.clone(),
+            inbox: log_inbox,
+            to_self: to_log.clone(),
+            background: to_background,
+            published: Arc::clone(&shared.log_stats),
+            listener: LogEvents { shared, groups_created },
+            log_bytes_min: options.storage.log_bytes,
+            flushes_stores: options.storage.engine == EngineKind::Memory,
+            segment_bytes: options.storage.segment_bytes,
+            headroom: Headroom::default(),
+            figures: LogFigures::default(),
+        };
+        let log_thread = log_thread.start().map_err(no_thread)?;
         write_creations(created, &to_log, &creation_durable)?;
         note_created_groups(&mut disk, &mut membership.identity)?;
         await_serving(&phase, &workers_done, workers.len())?;
@@ -168,7 +176,8 @@ impl Server {
         for worker in self.workers {
             join(worker);
         }
-        self.log.send(LogInput::Stop);
+        drop(self.log.send(LogInput::Stop));
+        drop(self.log);
         join(self.log_thread);
         for thread in self.disk_threads {
             join(thread);
@@ -223,11 +232,11 @@ fn monitor_certificates(
 /// Writes the creation of new groups to the log, and waits until it is durable.
 fn write_creations(
     created: Vec<GroupWrite>,
-    to_log: &LogHandle,
+    to_log: &Sender<LogInput>,
     durable: &Receiver<()>,
 ) -> Result<(), StartError> {
     if let Some(creation) = creation_submission(created) {
-        to_log.send(LogInput::Submit(creation));
+        drop(to_log.send(LogInput::Submit(creation)));
         // The log thread ends the process if the write fails.
         receive(durable)?;
     }

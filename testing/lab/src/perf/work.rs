@@ -123,7 +123,7 @@ const RULES: &[(&str, Option<Work>)] = &[
     ("ringfort_raft::", Some(Work::Raft)),
     ("ringfort_node::", Some(Work::Raft)),
     ("ringfort_server::shell::storage::disk", Some(Work::WriteAndSync)),
-    ("ringfort_server::shell::storage::log_", Some(Work::LogRecord)),
+    ("ringfort_server::shell::storage::log_thread", Some(Work::LogRecord)),
     ("ringfort_server::metrics", Some(Work::WakeUps)),
     ("ringfort_server::shell::worker::inbox", Some(Work::WakeUps)),
     ("Host::run_ticks", Some(Work::WakeUps)),

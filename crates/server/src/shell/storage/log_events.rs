@@ -7,7 +7,7 @@ use ringfort_disk::DiskError;
 use ringfort_node::Input;
 use ringfort_node::host::{Headroom, SourceId};
 
-use crate::shell::storage::log_writer::LogListener;
+use crate::shell::storage::log_thread::LogListener;
 use crate::shell::worker::host::{Shared, WorkerInput};
 
 /// Puts the events of the log into the workers' inboxes.
@@ -25,7 +25,7 @@ impl LogListener for LogEvents {
         }
     }
 
-    fn send_all(&self, input: &dyn Fn() -> Input) {
+    fn send_all(&self, input: impl Fn() -> Input) {
         for inbox in &self.shared.workers {
             inbox.push(WorkerInput::Driver(input()));
         }

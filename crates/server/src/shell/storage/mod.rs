@@ -12,6 +12,4 @@ pub(crate) mod failed_measurement;
 pub(crate) mod file_watch;
 pub(crate) mod log_events;
 pub(crate) mod log_thread;
-pub(crate) mod log_writer;
 pub(crate) mod memory;
-mod sync_pace;

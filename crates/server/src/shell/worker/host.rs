@@ -7,6 +7,7 @@ use std::cell::{Cell, RefCell, RefMut};
 use std::collections::BTreeMap;
 use std::mem::ManuallyDrop;
 use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::mpsc::Sender;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::task::Waker;
 
@@ -40,7 +41,7 @@ use crate::shell::storage::disk_space::DiskSpace;
 use crate::shell::storage::engines::FailedCompactions;
 use crate::shell::storage::failed_measurement::FailedMeasurement;
 use crate::shell::storage::file_watch::FileWatch;
-use crate::shell::storage::log_thread::LogHandle;
+use crate::shell::storage::log_thread::LogInput;
 use crate::shell::storage::memory::MemoryMonitor;
 use crate::shell::worker::budget_shortage::BudgetShortage;
 use crate::shell::worker::idempotency::IdempotencyShortage;
@@ -96,7 +97,7 @@ pub(crate) struct Shared {
     pub(crate) workers: Vec<Inbox<WorkerInput>>,
     /// The number of ticks of each worker, for the watchdogs.
     pub(crate) ticks: Vec<AtomicU64>,
-    pub(crate) log: LogHandle,
+    pub(crate) log: Sender<LogInput>,
     pub(crate) log_stats: Arc<PublishedLogStats>,
     pub(crate) info: NodeInfo,
     pub(crate) found: Findings,

@@ -1,7 +1,9 @@
 //! A queue into an asynchronous worker, with one wake-up for all items that arrive together.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::thread::{self, Thread};
+use std::time::Duration;
 
 use tokio::sync::Notify;
 
@@ -9,8 +11,15 @@ use tokio::sync::Notify;
 /// requests or operations.
 #[derive(Debug)]
 pub(crate) struct Inbox<T> {
-    queue: Arc<Mutex<VecDeque<T>>>,
+    queue: Arc<Mutex<Queue<T>>>,
     wake: Arc<Notify>,
+}
+
+#[derive(Debug)]
+struct Queue<T> {
+    items: VecDeque<T>,
+    /// The receiver's thread, while that thread pauses.
+    paused: Option<Thread>,
 }
 
 impl<T> Clone for Inbox<T> {
@@ -21,18 +30,33 @@ impl<T> Clone for Inbox<T> {
 
 impl<T> Inbox<T> {
     pub(crate) fn new() -> Self {
-        Self { queue: Arc::default(), wake: Arc::default() }
+        let queue = Queue { items: VecDeque::new(), paused: None };
+        Self { queue: Arc::new(Mutex::new(queue)), wake: Arc::default() }
     }
 
     /// Adds an item, and wakes the receiver if the queue was empty.
     pub(crate) fn push(&self, item: T) {
-        let was_empty = {
+        let (was_empty, paused) = {
             let mut queue = self.lock();
-            queue.push_back(item);
-            queue.len() == 1
+            queue.items.push_back(item);
+            (queue.items.len() == 1, queue.paused.take())
         };
-        if was_empty {
-            self.wake.notify_one();
+        match paused {
+            Some(receiver) => receiver.unpark(),
+            None if was_empty => self.wake.notify_one(),
+            None => {}
+        }
+    }
+
+    /// Blocks the receiver's thread until the queue has an item, but at most for `limit`. The receiver has to take the items afterwards,
+    /// because the item that ends a pause causes no wake-up.
+    pub(crate) fn pause(&self, limit: Duration) {
+        let mut queue = self.lock();
+        if queue.items.is_empty() {
+            queue.paused = Some(thread::current());
+            drop(queue);
+            thread::park_timeout(limit);
+            self.lock().paused = None;
         }
     }
 
@@ -43,12 +67,12 @@ impl<T> Inbox<T> {
 
     /// Takes all items.
     pub(crate) fn take(&self) -> VecDeque<T> {
-        std::mem::take(&mut *self.lock())
+        std::mem::take(&mut self.lock().items)
     }
 
     /// Whether the queue is empty.
     pub(crate) fn is_empty(&self) -> bool {
-        self.lock().is_empty()
+        self.lock().items.is_empty()
     }
 
     /// Waits for a wake-up.
@@ -56,8 +80,36 @@ impl<T> Inbox<T> {
         self.wake.notified().await;
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, VecDeque<T>> {
+    fn lock(&self) -> MutexGuard<'_, Queue<T>> {
         // Changed by single calls: valid even after a panic.
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Instant;
+
+    use super::*;
+
+    #[test]
+    fn a_pause_ends_with_an_item_or_at_its_limit() {
+        let (inbox, began, long) = (Inbox::new(), Instant::now(), Duration::from_secs(60));
+        thread::scope(|scope| {
+            scope.spawn(|| {
+                while inbox.lock().paused.is_none() {
+                    thread::yield_now();
+                }
+                inbox.push(1);
+            });
+            while inbox.is_empty() {
+                inbox.pause(long);
+            }
+        });
+        inbox.pause(long);
+        assert_eq!(inbox.take(), [1]);
+        inbox.pause(Duration::from_millis(1));
+        assert!(began.elapsed() < long);
+        assert!(inbox.lock().paused.is_none(), "a later item has to wake the receiver's task");
     }
 }

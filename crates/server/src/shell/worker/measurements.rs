@@ -7,7 +7,7 @@ use ringfort_node::{AdmissionReport, Measurement, Space, WorkerView};
 
 use crate::shell::storage::disk::DiskBytes;
 use crate::shell::storage::disk_space::LogShortage;
-use crate::shell::storage::log_writer::{Holdings, LogInput};
+use crate::shell::storage::log_thread::{Holdings, LogInput};
 use crate::shell::worker::host::Host;
 
 /// The regular measurement.
@@ -49,7 +49,7 @@ pub(crate) fn report(host: &Host, worker: &WorkerView<'_>, report: &AdmissionRep
     };
     let source = SourceId(u16::try_from(number).unwrap_or(u16::MAX));
     // The log thread ends last; if it has ended, it needs no sizes any more.
-    shared.log.send(LogInput::Holdings { source, holdings });
+    drop(shared.log.send(LogInput::Holdings { source, holdings }));
 }
 
 fn measure(

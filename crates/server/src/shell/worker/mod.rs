@@ -25,6 +25,7 @@ pub(crate) mod starting;
 pub(crate) mod stream_queues;
 pub(crate) mod stream_spaces;
 pub(crate) mod streams;
+mod sync_pause;
 pub(crate) mod turns;
 pub(crate) mod unavailable;
 pub(crate) mod unsynced;

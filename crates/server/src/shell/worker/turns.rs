@@ -4,7 +4,7 @@
 //! calls from other workers. Tasks that are ready run before the turn's task does, so that a turn takes along what all of
 //! them enqueued.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::Sender;
@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use ringfort_cluster::DiskWork;
 use ringfort_listener::clock;
-use ringfort_node::host::Submission;
+use ringfort_node::host::SubmissionId;
 use ringfort_node::{Driver, Input, MemberInput, Output, WorkerMessage, WorkerView};
 use ringfort_request::Stage;
 use ringfort_types::Monotonic;
@@ -24,13 +24,14 @@ use crate::shell::cluster::formation::FormationHost;
 use crate::shell::directory::lineage_files::unix_ms;
 use crate::shell::storage::background::Job;
 use crate::shell::storage::engine_jobs::EngineJobs;
-use crate::shell::storage::log_writer::LogInput;
+use crate::shell::storage::log_thread::LogInput;
 use crate::shell::worker::alarm::Alarm;
 use crate::shell::worker::eviction::EvictionLog;
 use crate::shell::worker::host::{Host, WorkerInput};
 use crate::shell::worker::inflight::Waiter;
 use crate::shell::worker::link_checks::LinkChecks;
 use crate::shell::worker::repairs::RepairLog;
+use crate::shell::worker::sync_pause::{PAUSE_MAX, SyncPauses};
 use crate::shell::worker::{measurements, peer_events, probes, queues, readiness};
 
 /// How often deadlines and expiry are looked at.
@@ -40,9 +41,9 @@ const HAND_OVER_MAX: Duration = Duration::from_secs(1);
 /// After a longer turn the thread yields its core: under the batch policy no other thread gets it before the next tick of the
 /// system's clock, and other nodes on the same machine, or the log's thread, would wait for that at each step of a write.
 const LONG_TURN: Duration = Duration::from_micros(500);
-/// For this long after a read, the worker leaves the syncs to the log thread, so that further reads never wait for the disk.
+/// For this long after a read, the worker does not pause for a sync, so that further reads never wait for the disk.
 const READ_MEMORY: Duration = Duration::from_secs(1);
-/// How often the sockets are polled again before a turn that will probably end with a sync.
+/// How often the sockets are polled again before a turn that will probably end with a pause.
 const ARRIVAL_POLLS_MAX: usize = 4;
 /// How often free space and the size of the data are measured, unless the worker asks earlier.
 const SPACE_INTERVAL: Duration = Duration::from_millis(500);
@@ -59,11 +60,10 @@ pub(crate) struct Turns {
     /// Signalled once when this worker has no leadership left that another node could take over. Present while leadership is
     /// handed over.
     handing_over: Cell<Option<oneshot::Sender<()>>>,
-    /// Whether this turn may keep its last submission in `held`, so that this thread can sync the submission after the turn.
-    may_hold: Cell<bool>,
-    held: Cell<Option<Submission>>,
-    /// Whether this thread has synced the submission of the last turn.
-    has_synced: Cell<bool>,
+    /// The last submission of this turn, and the last submission that is durable. Neither counts bulk writes, which no client waits for.
+    submitted: Cell<Option<SubmissionId>>,
+    durable: Cell<SubmissionId>,
+    pauses: RefCell<SyncPauses>,
     evictions: EvictionLog,
     repairs: RepairLog,
 }
@@ -85,9 +85,9 @@ impl Turns {
             formation,
             ready,
             handing_over,
-            may_hold: Cell::default(),
-            held: Cell::default(),
-            has_synced: Cell::default(),
+            submitted: Cell::default(),
+            durable: Cell::default(),
+            pauses: RefCell::default(),
             evictions,
             repairs: RepairLog::default(),
         }
@@ -96,6 +96,7 @@ impl Turns {
     /// Runs turns until the task is dropped.
     pub(crate) async fn run(self: Rc<Self>, mut alarm: Alarm) {
         let inbox = self.host.inbox();
+        let mut has_paused = false;
         loop {
             let turn_due = self.host.driver().turn_due();
             match turn_due {
@@ -107,12 +108,20 @@ impl Turns {
                     () = alarm.wait_until(until) => {}
                 },
             }
-            if self.has_synced.get() {
+            if has_paused {
                 self.take_arrived().await;
             }
             let began = clock::now();
             // The runtime would catch a panic and go on.
-            fatal::guard(|| self.turn(began));
+            fatal::guard(|| self.poll());
+            has_paused = self.submitted.get().is_some()
+                && self.may_pause(began)
+                && self.pauses.borrow_mut().handle_submission();
+            if has_paused {
+                fatal::guard(|| self.pause());
+            } else if clock::now().since(began) >= LONG_TURN {
+                std::thread::yield_now();
+            }
             // Another turn follows one that leaves work, or during which more came in: ticks, connections and links run in between.
             if self.host.driver().has_work() || !inbox.is_empty() {
                 tokio::task::yield_now().await;
@@ -177,7 +186,7 @@ impl Turns {
         }
     }
 
-    /// Lets the connections pass on the requests that have arrived meanwhile, because no request is read while this thread syncs.
+    /// Lets the connections pass on the requests that have arrived meanwhile, because no request is read during a pause.
     async fn take_arrived(&self) {
         for _ in 0..ARRIVAL_POLLS_MAX {
             let before = self.host.arrivals.get();
@@ -189,31 +198,28 @@ impl Turns {
         }
     }
 
-    /// Runs a turn. If this thread has synced the turn's submission, a second turn answers the requests at once.
-    fn turn(&self, began: Monotonic) {
-        self.may_hold.set(self.may_sync(began));
+    /// Waits a short time for the log thread's sync, and answers the requests at once.
+    fn pause(&self) {
+        let (began, awaited) = (clock::now(), self.submitted.get());
+        self.host.inbox().pause(PAUSE_MAX);
+        let took = clock::now().since(began);
         self.poll();
-        self.may_hold.set(false);
-        self.has_synced
-            .set(self.held.take().is_some_and(|held| self.host.shared.log.sync_or_send(held)));
-        if self.has_synced.get() {
-            self.poll();
-        } else if clock::now().since(began) >= LONG_TURN {
-            std::thread::yield_now();
+        if Some(self.durable.get()) == awaited {
+            self.pauses.borrow_mut().handle_synced(took);
         }
     }
 
-    /// Whether only writes would wait if this thread synced the log: no heartbeat, no read, and no other worker.
-    fn may_sync(&self, now: Monotonic) -> bool {
+    /// Whether only writes would wait for a pause: no heartbeat, no read, and no other worker.
+    fn may_pause(&self, now: Monotonic) -> bool {
         let host = &*self.host;
         host.shared.workers.len() == 1
             && now.since(host.last_read.get()) >= READ_MEMORY
-            && !host.is_stopping.get()
             && host.shared.map().members().nth(1).is_none()
     }
 
     fn poll(&self) {
         let host = &*self.host;
+        self.submitted.set(None);
         // Requests of other workers first: they see everything applied that the turn before took note of.
         let is_request =
             |input: &WorkerInput| matches!(input, WorkerInput::Call(_) | WorkerInput::Part(_));
@@ -268,6 +274,9 @@ impl Turns {
         match &input {
             Input::Durable(source, id) => {
                 host.shared.refusals.ledger.handle_write();
+                if !source.is_bulk() {
+                    self.durable.set(*id);
+                }
                 host.unsynced.borrow_mut().durable(*source, *id);
             }
             Input::FromWorker(WorkerMessage::Map(map)) => host.peers.handle_map(map),
@@ -297,7 +306,14 @@ impl Turns {
                     pass(driver, clock::now(), Input::Unsent { to, channel, frame, why });
                 }
             }
-            Output::Submit(submission) => self.submit(submission),
+            Output::Submit(submission) => {
+                host.unsynced.borrow_mut().submitted(&submission);
+                if !submission.source.is_bulk() {
+                    self.submitted.set(Some(submission.id));
+                }
+                // The log thread ends last. If it has ended, no request waits for an answer any more.
+                drop(host.shared.log.send(LogInput::Submit(submission)));
+            }
             Output::Disk(owner, request) => {
                 let inbox = host.inbox().clone();
                 let done = Box::new(move |completion| {
@@ -373,17 +389,6 @@ impl Turns {
             Output::Message(message) | Output::CatalogError(message) => {
                 tracing::warn!(worker = host.number, "{message}");
             }
-        }
-    }
-
-    /// Passes a submission to the log thread, or holds it until the end of the turn.
-    fn submit(&self, submission: Submission) {
-        self.host.unsynced.borrow_mut().submitted(&submission);
-        let send = |submission| self.host.shared.log.send(LogInput::Submit(submission));
-        self.held.take().into_iter().for_each(send);
-        match self.may_hold.get() && !submission.source.is_bulk() {
-            true => self.held.set(Some(submission)),
-            false => send(submission),
         }
     }
 

@@ -5,7 +5,6 @@
 //! write is there or was overwritten, no value is read that was never put, and versions never repeat.
 
 mod cycles;
-mod worker_syncs;
 
 use anyhow::{Result, ensure};
 use ringfort_check::Rule;

@@ -4,5 +4,6 @@ mod btrfs;
 mod bursts;
 mod failing;
 pub(crate) mod full;
+mod hanging;
 mod quota;
 mod small;

@@ -180,7 +180,11 @@ fn commands_work_with_password_token_and_certificate() {
         let login = &secured.add_user("admin", "--role root")[kind];
         std::fs::write(secured.home.path().join("txn.json"), TXN).unwrap();
         for &(command, arguments, needs, code) in CONNECTING {
-            let ran = secured.run(login, &format!("{command} {arguments}"));
+            let ran = match command {
+                // On a busy machine, the doctor rightly finds a slow disk or processor for a while.
+                "doctor" => secured.await_exit(&format!("doctor {login}"), code),
+                _ => secured.run(login, &format!("{command} {arguments}")),
+            };
             if needs == Password && !login.contains("--password-file") {
                 assert!(ran.exits(3).stdout.is_empty());
             } else {

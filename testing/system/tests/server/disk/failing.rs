@@ -8,14 +8,17 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use ringfort_check::check;
 use ringfort_testkit::load::{LoadOptions, Recorder};
-use ringfort_testkit::{ServerOptions, ShimOptions, fixed_seed};
+use ringfort_testkit::{ServerOptions, ShimOptions, fixed_seed, wait_until};
 
 use crate::server::with_small_segments;
 
 /// What the process prints and how it exits when its disk fails.
 const EXIT_DISK_FAILED: i32 = 3;
 
-/// Fails one operation of a server under load, and returns whether that was before it was ready.
+/// A node continues if it cannot save its record of the clocks, on which no write depends.
+const TOLERATED: &str = "the clocks of the shards cannot be saved";
+
+/// Fails one operation of a server, and returns whether that has ended the server under load.
 fn fail(shim: &ShimOptions, load_seed: u64) -> Result<bool> {
     let load = LoadOptions { seed: load_seed, ..LoadOptions::default() };
     let mut recorder = Recorder::default();
@@ -38,14 +41,24 @@ fn fail(shim: &ShimOptions, load_seed: u64) -> Result<bool> {
         ..shim.clone()
     };
     let started = server.restart_with(|options| options.shim(injected));
+    let mut has_ended_under_load = false;
     if let Err(error) = &started {
         ensure!(server.shim_stats()?.failures_injected == 1, "{error:#}");
     } else {
         let second = recorder.start_load(server.port(), &load);
-        let status = server.wait();
+        let ended = wait_until("the failure", Duration::from_secs(60), || {
+            let is_tolerated = server.log_text().contains(TOLERATED);
+            let has_ended = server.require_running().is_err();
+            Ok((has_ended || is_tolerated).then_some(has_ended))
+        });
         recorder.stop_load(second)?;
-        let status = status?;
-        ensure!(status.code() == Some(EXIT_DISK_FAILED), "{status}");
+        has_ended_under_load = ended.with_context(|| server.log_text())?;
+        if has_ended_under_load {
+            let status = server.wait()?;
+            ensure!(status.code() == Some(EXIT_DISK_FAILED), "{status}");
+        } else {
+            server.kill()?;
+        }
     }
     let stats = server.shim_stats()?;
     ensure!(stats.failures_injected == 1, "{stats:?}");
@@ -57,7 +70,7 @@ fn fail(shim: &ShimOptions, load_seed: u64) -> Result<bool> {
     let report = check(&recorder.history());
     ensure!(report.is_clean(), "{report}");
     println!("{report}; {stats:?}");
-    Ok(started.is_err())
+    Ok(has_ended_under_load)
 }
 
 #[test]
@@ -67,11 +80,11 @@ fn a_failed_sync_ends_the_process_without_another_acknowledgement() -> Result<()
     let mut under_load = 0;
     for fail_sync in [3, 20, 150] {
         let shim = ShimOptions { fail_sync, ..ShimOptions::default() };
-        let early =
+        let has_ended =
             fail(&shim, seed).with_context(|| format!("sync {fail_sync} after the start"))?;
-        under_load += u32::from(!early);
+        under_load += u32::from(has_ended);
     }
-    ensure!(under_load > 0, "every failure came before there was load");
+    ensure!(under_load > 0, "no failure has ended the server under load");
     Ok(())
 }
 
@@ -81,7 +94,6 @@ fn a_failed_write_ends_the_process_without_another_acknowledgement() -> Result<(
     println!("RINGFORT_SEED={seed}");
     // Other threads write what a node can do without for a while, such as the next segment.
     let shim = ShimOptions { fail_write: 100, fail_thread: "log", ..ShimOptions::default() };
-    let early = fail(&shim, seed)?;
-    ensure!(!early, "the failure came before there was load");
+    ensure!(fail(&shim, seed)?, "the failure has not ended the server under load");
     Ok(())
 }

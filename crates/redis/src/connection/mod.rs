@@ -48,6 +48,7 @@ use trials::Kind;
 use crate::command::Command;
 use crate::error::Error;
 use crate::flush;
+use crate::long::is_kill;
 use crate::parser::Parser;
 use crate::reply::{Protocol, Reply};
 
@@ -447,7 +448,7 @@ impl Connection {
             && kind.is_some_and(|kind| sessions.trials.is_promising(kind));
         let session = (writes && !is_trial).then(|| sessions.borrow(database));
         let has_script = flags & Command::IS_SCRIPT != 0;
-        let request = RedisRequest {
+        let mut request = RedisRequest {
             database,
             is_resp3: self.client.protocol == Protocol::Resp3,
             session: session.map_or_else(|| sessions.name_read(), |session| session.id),
@@ -471,6 +472,8 @@ impl Connection {
             finds_empty,
             is_trial,
         };
+        // `SCRIPT KILL` runs no Lua, so it cannot be what ends a leader.
+        request.has_script = has_script && !(request.programs.len() == 1 && is_kill(&request));
         self.exchange.insert(Exchange::new(now, request)).kind = kind;
     }
 

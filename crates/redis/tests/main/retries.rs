@@ -176,6 +176,16 @@ fn a_script_is_not_sent_to_a_third_leader() {
 }
 
 #[test]
+fn script_kill_outlasts_any_number_of_leaders() {
+    let mut host = Host::new();
+    let first = host.request("SCRIPT KILL\n").unwrap();
+    for _ in 0..3 {
+        host.refuse(Refusal::unknown(Code::Unavailable, "lost"));
+        assert_eq!(host.request("").as_ref(), Some(&first));
+    }
+}
+
+#[test]
 fn a_blocked_command_looks_for_its_element_itself_while_the_leader_has_no_room_for_waits() {
     let mut host = Host::new();
     let request = host.request("BLPOP jobs 0\r\n").unwrap();

@@ -2,38 +2,22 @@
 # docs/operate/containers.md says how to run them.
 ARG BUILD_IMAGE=rust:1-slim-bookworm
 
-FROM ${BUILD_IMAGE} AS source
-WORKDIR /src
-COPY . .
-# Keeps what the dependencies are determined by: the manifests, and an empty program for each target that cargo may look for.
-# They stay cached while Ringfort's own files are changed, added and removed.
-RUN find . -regextype posix-extended -type f \
-      ! -name Cargo.toml ! -name Cargo.lock ! -path './.cargo/*' \
-      ! -regex '\./((crates|testing)/[^/]+|xtask)/(build|src/(lib|main|bin/[^/]+(/main)?)|tests/(main/)?main|(benches|examples)/[^/]+(/main)?)\.rs' \
-      -delete \
- && find . -type d -empty -delete \
- && find . -name '*.rs' -exec sh -c 'for file; do echo "fn main() { }" > "$file"; done' sh {} +
-
 FROM ${BUILD_IMAGE} AS build
 WORKDIR /src
-# With a target of its own, the flags do not reach programs that run during the build.
-ENV CARGO_BUILD_RUSTFLAGS="-C target-feature=+crt-static" CARGO_PROFILE_DIST_STRIP=true
-# These flags replace the ones above on arm64. testing/lab/src/dist.rs explains the relocation model.
-ENV CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_RUSTFLAGS="-C target-feature=+crt-static -C relocation-model=static"
 # Empty, or `rocksdb`.
 ARG FEATURES=
 # Luau, which runs Redis scripts, is written in C++. Only RocksDB needs libclang.
 RUN if ! dpkg --status g++ ${FEATURES:+libclang-dev} >/dev/null 2>&1; then \
       apt-get update && apt-get install --yes --no-install-recommends g++ ${FEATURES:+libclang-dev}; \
     fi
-COPY --from=source /src .
-RUN cargo build --profile dist --locked --target "$(rustc --print host-tuple)" --package ringfort --bin ringfort --features "$FEATURES"
+# Any value leaves out profile-guided optimization, which takes more than half of the build's time.
+ARG NO_PROFILE=
+RUN [ -n "$NO_PROFILE" ] || rustup component add llvm-tools
 COPY . .
 ARG RINGFORT_REVISION=unknown
-RUN find . -name '*.rs' -exec touch {} + \
- && target="$(rustc --print host-tuple)" \
- && cargo build --profile dist --locked --target "$target" --package ringfort --bin ringfort --features "$FEATURES" \
- && sh deploy/image/assemble.sh "target/$target/dist/ringfort" /image
+RUN cargo xtask dist --features "$FEATURES" ${NO_PROFILE:+--no-profile} \
+ && sh deploy/image/assemble.sh target/dist/ringfort /image \
+ && rm -r target
 
 # `cargo xtask release` uses the stages from here on, with a stage `build` of its own.
 FROM scratch AS base

@@ -43,6 +43,8 @@ services:
     build:
       context: .
       args:
+        # The first start should be quick. Set NO_PROFILE to an empty value for a faster executable.
+        NO_PROFILE: ${NO_PROFILE-1}
         RINGFORT_REVISION: ${RINGFORT_REVISION:-unknown}
     command: certs init node1 node2 node3 --router router --host redis --dir /certificates --ca-key /authority/ca.key
     healthcheck:

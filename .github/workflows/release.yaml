@@ -11,8 +11,28 @@ jobs:
   ci:
     uses: ./.github/workflows/ci.yaml
 
-  publish:
+  # A profile is recorded by running the executable, so each architecture needs a machine of its own.
+  arm64:
     needs: ci
+    runs-on: ubuntu-24.04-arm
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - name: Install Rust
+        run: |
+          version=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
+          rustup toolchain install "$version" --profile minimal --component llvm-tools
+          echo "RUSTUP_TOOLCHAIN=$version" >> "$GITHUB_ENV"
+      - run: cargo xtask dist
+      - uses: actions/upload-artifact@v4
+        with:
+          name: arm64
+          path: target/dist/ringfort
+
+  publish:
+    needs: arm64
     runs-on: ubuntu-24.04
     timeout-minutes: 180
     permissions:
@@ -28,15 +48,19 @@ jobs:
       - name: Install the toolchains
         run: |
           version=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
-          rustup toolchain install "$version" --profile minimal --component llvm-tools --target aarch64-unknown-linux-gnu
+          rustup toolchain install "$version" --profile minimal --component llvm-tools
           sudo apt-get update
-          sudo apt-get install --yes g++-aarch64-linux-gnu libc6-dev-arm64-cross libclang-dev
+          sudo apt-get install --yes libclang-dev
           {
             echo "RUSTUP_TOOLCHAIN=$version"
             echo "REGISTRY=ghcr.io/${GITHUB_REPOSITORY_OWNER,,}"
             echo "VERSION=${GITHUB_REF_NAME#v}"
           } >> "$GITHUB_ENV"
-      - run: cargo xtask release --tag "$GITHUB_REF_NAME" --repository "$REGISTRY/ringfort" --rocksdb
+      - uses: actions/download-artifact@v4
+        with:
+          name: arm64
+          path: target/arm64
+      - run: cargo xtask release --tag "$GITHUB_REF_NAME" --repository "$REGISTRY/ringfort" --rocksdb --other-executable target/arm64/ringfort
       - name: Push the images and the chart
         env:
           TOKEN: ${{ github.token }}

@@ -84,7 +84,7 @@ jobs:
         run: |
           image=ringfort:$(sed -n 's/^version = "\(.*\)"/\1/p' crates/ringfort/Cargo.toml)
           kind create cluster --kubeconfig "$RUNNER_TEMP/kubeconfig"
-          docker build --tag "$image" .
+          docker build --build-arg NO_PROFILE=1 --tag "$image" .
           kind load docker-image "$image"
           echo "KUBECONFIG=$RUNNER_TEMP/kubeconfig" >> "$GITHUB_ENV"
       # Several parts mount file systems or create network namespaces, which needs root.

@@ -9,7 +9,7 @@ use std::process::ExitCode;
 
 /// The commands that the lab implements, with a summary of each.
 pub const LAB_COMMANDS: [(&str, &str); 26] = [
-    ("dist", "Build the optimized executable"),
+    ("dist", "Build the released executable"),
     ("release", "Build everything that a release publishes"),
     ("slow-tests", "Run the tests that take too long for CI"),
     ("fuzz", "Fuzz the parsers"),

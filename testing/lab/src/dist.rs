@@ -1,14 +1,16 @@
-//! `cargo xtask dist`: builds the release executable with profile-guided optimization, using a profile of three nodes under load.
+//! `cargo xtask dist`: builds the release executable with profile-guided optimization, using a profile of nodes under load.
 //!
 //! A put executes a lot of code once, so the processor mostly waits for instructions. With a profile, the compiler places the executed code
 //! together, and inlines only there. docs/rfd/0009-built-with-a-profile.md describes the effect.
 
+use std::env::consts::ARCH;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
+use clap::Args;
 use ringfort_testkit::{Cluster, free_ports};
 use xtask::workspace::{cargo, target_directory};
 
@@ -21,48 +23,58 @@ use crate::redis_training;
 const KEYS: u64 = 100_000;
 /// The training loads: workload, connections, seconds.
 const TRAINING: [(&str, u64, u64); 5] =
-    [("put", 64, 8), ("put", 256, 5), ("put", 1, 2), ("get", 64, 4), ("mixed", 16, 4)];
-const REDIS_LOAD_TIME: Duration = Duration::from_secs(2);
+    [("put", 64, 4), ("put", 256, 2), ("put", 1, 1), ("get", 64, 2), ("mixed", 16, 2)];
+const REDIS_LOAD_TIME: Duration = Duration::from_secs(1);
+/// The training clusters: nodes, engine.
+const CLUSTERS: [(usize, &str); 3] = [(NODES, "memory"), (1, "memory"), (1, "lsm")];
 
-pub(crate) fn run(root: &Path) -> anyhow::Result<()> {
-    // Not `target/dist`, where `cargo build --profile dist` writes an executable that is built without training.
-    let home = target_directory(root).join("pgo");
-    let executable = home.join("ringfort");
-    let built = Build { root, home, architecture: None, features: "" }.with_profile()?;
+#[derive(Args, Debug)]
+pub(crate) struct Options {
+    /// Features of cargo, such as rocksdb
+    #[arg(long, value_name = "NAMES", default_value = "")]
+    features: String,
+    /// Build without profile-guided optimization, in less than half of the time
+    #[arg(long)]
+    no_profile: bool,
+}
+
+pub(crate) fn run(root: &Path, options: &Options) -> anyhow::Result<()> {
+    let built = build(root, &options.features, !options.no_profile)?;
+    let executable = target_directory(root).join("dist/ringfort");
     fs::copy(&built, &executable)
         .with_context(|| format!("cannot write {}", executable.display()))?;
     println!("{}", executable.display());
     Ok(())
 }
 
-/// A build of the executable with the cargo profile `dist`, in a directory of its own.
-pub(crate) struct Build<'a> {
+/// Builds a static and stripped executable for the architecture of this machine.
+pub(crate) fn build(root: &Path, features: &str, has_profile: bool) -> anyhow::Result<PathBuf> {
+    let home = target_directory(root).join(format!("dist/build{features}"));
+    let build = Build { root, home, features };
+    if has_profile { build.with_profile() } else { build.compile("release", None) }
+}
+
+/// A build of the executable, in a directory of its own.
+struct Build<'a> {
     root: &'a Path,
     home: PathBuf,
-    /// `None`: for this machine, with its shared libraries and with symbols.
-    architecture: Option<&'a str>,
     features: &'a str,
 }
 
-impl<'a> Build<'a> {
-    /// A static and stripped executable.
-    pub(crate) fn released(root: &'a Path, architecture: &'a str, features: &'a str) -> Self {
-        let home = target_directory(root).join(format!("dist-{architecture}{features}"));
-        Self { root, home, architecture: Some(architecture), features }
-    }
-
-    pub(crate) fn plain(&self) -> anyhow::Result<PathBuf> {
-        self.compile("release", None)
-    }
-
+impl Build<'_> {
     /// Builds twice, and runs the first executable under load in between.
-    pub(crate) fn with_profile(&self) -> anyhow::Result<PathBuf> {
+    fn with_profile(&self) -> anyhow::Result<PathBuf> {
         let profdata = llvm_profdata(self.root)?;
         let (raw, profile) = (self.home.join("profiles"), self.home.join("profile"));
         let instrumented = self.compile("instrumented", Some(("profile-generate", &raw)))?;
-        // Build scripts have written profiles too.
+        // An interrupted training may have left profiles.
         remove(&raw)?;
-        train(&Launcher::new(self.root, instrumented)?)?;
+        let launcher = Launcher::new(self.root, instrumented)?;
+        let rocksdb = self.features.contains("rocksdb").then_some((1, "rocksdb"));
+        CLUSTERS
+            .into_iter()
+            .chain(rocksdb)
+            .try_for_each(|(nodes, engine)| train(&launcher, nodes, engine))?;
         let mut merge = Command::new(&profdata);
         execute(merge.arg("merge").arg("--output").arg(&profile).arg(&raw))?;
         remove(&raw)?;
@@ -78,34 +90,30 @@ impl<'a> Build<'a> {
             let path = path.to_str().context("the target directory is not UTF-8")?;
             flags.push(format!("-C{option}={path}"));
         }
-        let mut directory = self.home.join(name);
-        let mut cargo = cargo(self.root);
-        cargo.args("build --profile dist --locked --package ringfort --bin ringfort".split(' '));
-        cargo.args(["--features", self.features, "--target-dir"]).arg(&directory);
-        if let Some(architecture) = self.architecture {
-            let target = format!("{architecture}-unknown-linux-gnu");
-            cargo.args(["--target", &target]).env("CARGO_PROFILE_DIST_STRIP", "true");
-            flags.push("-Ctarget-feature=+crt-static".to_owned());
-            if architecture == "aarch64" {
-                // Debian's static C library only links with a global offset table of at most 4,096 entries, which Rust's position-independent
-                // code can fill. A static executable for arm64 has a fixed address anyway.
-                flags.push("-Crelocation-model=static".to_owned());
-            }
-            if architecture != std::env::consts::ARCH {
-                flags.push(format!("-Clinker={architecture}-linux-gnu-gcc"));
-            }
-            directory.push(target);
+        flags.push("-Ctarget-feature=+crt-static".to_owned());
+        if ARCH == "aarch64" {
+            // Debian's static C library only links with a global offset table of at most 4,096 entries, which Rust's position-independent
+            // code can fill. A static executable for arm64 has a fixed address anyway.
+            flags.push("-Crelocation-model=static".to_owned());
         }
+        // With an explicit target, the flags do not reach programs that run during the build.
+        let (directory, target) = (self.home.join(name), format!("{ARCH}-unknown-linux-gnu"));
+        let mut cargo = cargo(self.root);
+        cargo.args("build --release --locked --package ringfort --bin ringfort".split(' '));
+        cargo.args(["--features", self.features, "--target", &target, "--target-dir"]);
+        cargo.arg(&directory).env("CARGO_PROFILE_RELEASE_STRIP", "true");
         execute(cargo.env("CARGO_ENCODED_RUSTFLAGS", flags.join(SEPARATOR)))?;
-        Ok(directory.join("dist/ringfort"))
+        Ok(directory.join(target).join("release/ringfort"))
     }
 }
 
-/// Runs three nodes under each training load. A process writes its profile when it exits.
-fn train(launcher: &Launcher) -> anyhow::Result<()> {
-    let ports = free_ports(NODES)?;
-    let mut cluster = Cluster::start(NODES, NODES, |node, options| {
-        launcher.configure(options).set("listen.redis", &format!("127.0.0.1:{}", ports[node]))
+/// Runs a cluster under each training load. A process writes its profile when it exits.
+fn train(launcher: &Launcher, nodes: usize, engine: &str) -> anyhow::Result<()> {
+    eprintln!("training with {nodes} × {engine}");
+    let ports = free_ports(nodes)?;
+    let mut cluster = Cluster::start(nodes, nodes, |node, options| {
+        let redis = format!("127.0.0.1:{}", ports[node]);
+        launcher.configure(options).set("storage.engine", engine).set("listen.redis", &redis)
     })?;
     let (executable, target) = (&launcher.executable, Target::of(running(&cluster))?);
     Load::of_all(KEYS).run(executable, &target)?;

@@ -49,8 +49,8 @@ use crate::deploy::{compose, kubernetes, package, release};
 #[derive(Parser)]
 #[command(bin_name = "cargo xtask")]
 enum Command {
-    /// Build the optimized executable target/pgo/ringfort with a profile of three nodes under load
-    Dist,
+    /// Build the released executable target/dist/ringfort, with a profile of nodes under load
+    Dist(dist::Options),
     /// Build executables, packages, images, the chart, SDKs and checksums into target/artifacts
     Release(release::Options),
     /// Run the tests that take too long for CI
@@ -106,7 +106,7 @@ enum Command {
 fn main() -> ExitCode {
     let root = &xtask::workspace::root();
     xtask::exit_code(match Command::parse() {
-        Command::Dist => dist::run(root),
+        Command::Dist(options) => dist::run(root, &options),
         Command::Release(options) => release::run(root, &options),
         Command::SlowTests(options) => slow::run(root, &options),
         Command::Fuzz(options) => fuzz::run(root, &options),

@@ -5,25 +5,33 @@ use std::fmt::Write as _;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{anyhow, ensure};
+use anyhow::{Context, anyhow, ensure};
 use ringfort_testkit::RedisClient;
 use ringfort_types::random::Random;
 
 const CONNECTIONS: u64 = 32;
 const NUMBERS: u64 = 20_000;
-/// Each load repeats its commands, which `;` separates. A random number replaces `#`.
-const LOADS: [&str; 11] = [
+/// The loads call these scripts as `{0}` and `{1}`.
+const SCRIPTS: [&str; 2] =
+    ["return redis.call('GET', KEYS[1])", include_str!("../redis/programs/job.lua")];
+/// Each load repeats its commands, which `;` separates. A random number replaces `#`, and a value of 4 KiB replaces `{large}`.
+const LOADS: [&str; 16] = [
     "SET key:# value",
     "GET key:#",
-    "INCR counter:#;SET session:# value EX 60;DEL key:#",
+    "INCR counter:#",
+    "SET session:# value EX 60;DEL key:#",
+    "MSET key:# value other:# value;MGET key:# other:#;EXISTS key:#;PUBLISH channel #",
+    "SET large {large};GET large",
     "LPUSH list element:#",
     "RPOP list;LRANGE list 0 9",
     "HSET hash field:# value",
-    "HGET hash field:#;SADD set member:#;ZSCORE scores member:#",
+    "HGET hash field:#;SADD set member:#",
     "ZADD scores # member:#",
+    "ZSCORE scores member:#;ZSCORE scores other:#;ZRANGE scores 0 99 WITHSCORES",
     "XADD stream MAXLEN 1000 * field #",
     "MULTI;HSET job:# state done;ZPOPMIN scores;DEL job:#;EXEC",
-    "EVAL redis.call('hset',KEYS[1],'data',cjson.encode({cmsgpack.unpack(cmsgpack.pack(ARGV))}))return(redis.call('hgetall',KEYS[1])) 1 job:# #",
+    "EVALSHA {0} 1 key:#",
+    "EVALSHA {1} 1 queue: #",
 ];
 
 /// Runs each load for a time without pipelines, and for half of that time with pipelines. The connections are spread over the ports.
@@ -41,7 +49,13 @@ pub(crate) fn train(ports: &[u16], time: Duration) -> anyhow::Result<()> {
 
 fn run_loads(port: u16, seed: u64, time: Duration) -> anyhow::Result<()> {
     let (mut client, mut random) = (RedisClient::connect(port, None)?, Random::new(seed));
+    let (first, second) =
+        (load_script(&mut client, SCRIPTS[0])?, load_script(&mut client, SCRIPTS[1])?);
     for load in LOADS {
+        let load = load
+            .replace("{0}", &first)
+            .replace("{1}", &second)
+            .replace("{large}", &"v".repeat(4096));
         for (pipeline, time) in [(1, time), (16, time / 2)] {
             let end = Instant::now() + time;
             loop {
@@ -63,6 +77,16 @@ fn run_loads(port: u16, seed: u64, time: Duration) -> anyhow::Result<()> {
         }
     }
     Ok(())
+}
+
+/// Returns the script's digest.
+fn load_script(client: &mut RedisClient, script: &str) -> anyhow::Result<String> {
+    client
+        .send(&format!("*3\r\n$6\r\nSCRIPT\r\n$4\r\nLOAD\r\n${}\r\n{script}\r\n", script.len()))?;
+    let reply = client.reply()?;
+    let digest =
+        reply.strip_prefix("$40").with_context(|| format!("a script is refused: {reply}"))?;
+    Ok(digest.trim().to_owned())
 }
 
 #[cfg(test)]

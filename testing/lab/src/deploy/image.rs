@@ -34,9 +34,12 @@ pub(super) fn build(root: &Path, build_image: Option<&str>, features: &str) -> a
         None => local_build_image(root)?,
     };
     step("build the images");
+    // Other images may lack rustup, which installs the tool for the profile.
+    let shell = shell.with("NO_PROFILE", if build_image == BUILD_IMAGE { "" } else { "1" });
     shell.with("BUILD_IMAGE", build_image).with("FEATURES", features).run(
-        "docker build --build-arg BUILD_IMAGE --build-arg FEATURES --tag ringfort .
-         docker build --build-arg BUILD_IMAGE --build-arg FEATURES --tag ringfort-router --target router .",
+        "arguments='--build-arg BUILD_IMAGE --build-arg FEATURES --build-arg NO_PROFILE'
+         docker build $arguments --tag ringfort .
+         docker build $arguments --tag ringfort-router --target router .",
     )?;
     Ok(())
 }

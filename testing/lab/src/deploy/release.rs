@@ -4,7 +4,7 @@
 
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
 use clap::Args;
 use xtask::chart;
 use xtask::shell::Shell;
@@ -12,16 +12,14 @@ use xtask::workspace::{target_directory, version};
 
 use super::{image, package, step};
 use crate::directory::LabDirectory;
-use crate::dist::Build;
-use crate::programs::is_installed;
-
-/// As Rust and the C compilers name them, and as Debian and Docker do.
-const ARCHITECTURES: [(&str, &str); 2] = [("x86_64", "amd64"), ("aarch64", "arm64")];
+use crate::dist;
+use crate::options::existing_file;
 
 const ARCHIVE: &str = r#"
 name=ringfort-$VERSION-linux-$ARCHITECTURE
 mkdir "$SCRATCH/$name"
-cp "$EXECUTABLE" LICENSE CHANGELOG.md crates/ringfort/*.example.toml deploy/systemd/*.service "$SCRATCH/$name/"
+install -m 755 "$EXECUTABLE" "$SCRATCH/$name/ringfort"
+cp LICENSE CHANGELOG.md crates/ringfort/*.example.toml deploy/systemd/*.service "$SCRATCH/$name/"
 ln -s ringfort "$SCRATCH/$name/ringfort-router"
 tar -C "$SCRATCH" --owner 0 --group 0 -czf "$OUTPUT/$name.tar.gz" $name
 "#;
@@ -62,6 +60,9 @@ pub(crate) struct Options {
     /// Build without profile-guided optimization
     #[arg(long)]
     no_profile: bool,
+    /// Also package this executable, which `cargo xtask dist` has built on a machine with the other architecture
+    #[arg(long, value_name = "PATH", value_parser = existing_file)]
+    other_executable: Option<PathBuf>,
 }
 
 pub(crate) fn run(root: &Path, options: &Options) -> anyhow::Result<()> {
@@ -80,7 +81,7 @@ pub(crate) fn run(root: &Path, options: &Options) -> anyhow::Result<()> {
 
     step("SDKs");
     shell.run(SDKS)?;
-    let executables = executables(root, &shell, !options.no_profile)?;
+    let executables = executables(root, options)?;
     let scratch = LabDirectory::new(root)?;
     let shell = shell
         .with("SCRATCH", scratch.fresh("files")?)
@@ -98,7 +99,7 @@ pub(crate) fn run(root: &Path, options: &Options) -> anyhow::Result<()> {
         shell.with("TARGETS", "server router").with("VARIANT", "").run(&images)?;
     }
     if options.rocksdb {
-        let executable = Build::released(root, std::env::consts::ARCH, "rocksdb").plain()?;
+        let executable = dist::build(root, "rocksdb", !options.no_profile)?;
         let shell = shell.with("EXECUTABLE", executable).with("ARCHITECTURE", own_architecture);
         shell.with("TARGETS", "server").with("VARIANT", "-rocksdb").run(&images)?;
     }
@@ -111,26 +112,18 @@ pub(crate) fn run(root: &Path, options: &Options) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Builds for this machine, and for each other architecture that has a toolchain. This machine's is the last.
-fn executables(
-    root: &Path,
-    shell: &Shell,
-    has_profile: bool,
-) -> anyhow::Result<Vec<(PathBuf, &'static str)>> {
-    let own = ARCHITECTURES.into_iter().find(|(name, _)| *name == std::env::consts::ARCH);
-    let own = own.context("only x86_64 and aarch64 are released")?;
-    let build = Build::released(root, own.0, "");
-    let mut built = vec![(if has_profile { build.with_profile()? } else { build.plain()? }, own.1)];
-    for (name, architecture) in ARCHITECTURES.into_iter().filter(|other| *other != own) {
-        let target = format!("{name}-unknown-linux-gnu");
-        let library = shell.run(&format!("rustc --print target-libdir --target {target}"))?;
-        if Path::new(&library).is_dir() && is_installed(&format!("{name}-linux-gnu-g++")) {
-            built.insert(0, (Build::released(root, name, "").plain()?, architecture));
-        } else {
-            println!(
-                "not built for {architecture}: it needs `rustup target add {target}` and {name}-linux-gnu-g++"
-            );
-        }
+/// The executables with their architectures. This machine's is built here, and is the last.
+fn executables(root: &Path, options: &Options) -> anyhow::Result<Vec<(PathBuf, &'static str)>> {
+    let (own, other, machine) = match std::env::consts::ARCH {
+        "x86_64" => ("amd64", "arm64", "AArch64"),
+        "aarch64" => ("arm64", "amd64", "X86-64"),
+        _ => bail!("only x86_64 and aarch64 are released"),
+    };
+    if let Some(executable) = &options.other_executable {
+        let shell = Shell::new(root).with("EXECUTABLE", executable);
+        let header = shell.run(r#"readelf --file-header "$EXECUTABLE""#)?;
+        ensure!(header.contains(machine), "--other-executable is not built for {other}");
     }
-    Ok(built)
+    let given = options.other_executable.clone().map(|executable| (executable, other));
+    Ok(given.into_iter().chain([(dist::build(root, "", !options.no_profile)?, own)]).collect())
 }

@@ -36,7 +36,7 @@ use ringfort_testkit::{Random, seed_from_environment};
 
 use crate::faults::Fault;
 use crate::round::Campaign;
-use crate::site::{DISK_BYTES, MIRROR, NODES, Site};
+use crate::site::{DISK_BYTES, Site};
 
 /// The exit code for a broken promise. Any other failure has 3.
 const VIOLATED: u8 = 1;
@@ -118,10 +118,12 @@ fn campaign(site: &mut Site, options: &Options, seed: u64) -> Result<()> {
     let mut campaign = Campaign::new(Random::new(seed), allowed);
     match &options.upgrade_from {
         Some(old) => upgrade::run(site, &mut campaign, old)?,
-        None => operator::found(site)?,
+        None => {
+            operator::found(site)?;
+            workloads::redis::turn_on_events()?;
+        }
     }
     operator::insist(site, "cluster set repair_after=10s --yes")?;
-    [NODES.start, MIRROR].into_iter().try_for_each(workloads::redis::turn_on_events)?;
     let began = Instant::now();
     loop {
         campaign.run_round(site)?;

@@ -65,7 +65,8 @@ pub(crate) fn restore<'a>(
     archive: &'a Archive,
     random: &mut Random,
 ) -> Result<Finish<'a>> {
-    let mut ranges = archive.ranges();
+    // The backup of the present round is newer, so `--replace` needs a chosen point: the archive's last one.
+    let mut ranges = Vec::from_iter(archive.ranges().into_iter().map(|it| it + " --at 1ms"));
     if random.percent(50) {
         ranges.reverse();
     }

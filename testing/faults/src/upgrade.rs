@@ -10,7 +10,7 @@ use crate::operations::stop_for_restart;
 use crate::operator::{self, eventually};
 use crate::round::Campaign;
 use crate::site::{ENTRIES, HOSTS, MIRROR, MIRROR_NODES, NODES, ROUTERS, Site};
-use crate::workloads::Workloads;
+use crate::workloads::{Workloads, redis};
 
 const HOLD: &str = "cluster.hold_upgrade";
 const FILLED_PREFIX: &str = "round/filled/";
@@ -20,6 +20,7 @@ pub(crate) fn run(site: &mut Site, campaign: &mut Campaign, old: &Path) -> Resul
     let new = std::mem::replace(&mut site.executable, old.to_owned());
     HOSTS.for_each(|host| site.hosts[host].set_options(|options| options.binary(old.to_owned())));
     operator::found(site)?;
+    redis::turn_on_events()?;
     campaign.run(site, None, |site, workloads| {
         site.executable.clone_from(&new);
         upgrade(site, workloads, old, &new)

@@ -11,6 +11,7 @@ use ringfort_check::Outcome;
 use crate::caller::Caller;
 use crate::closures::Closure;
 use crate::redis_caller::RedisCaller;
+use crate::site::{MIRROR, NODES};
 
 /// Runs each argument as a command, whose words are separated by commas. `COUNT n` increments a key n times. `FILL n text` writes n keys,
 /// whose values repeat the text.
@@ -70,10 +71,12 @@ pub(crate) fn load_script(redis: &mut RedisCaller) -> Result<String> {
     redis.insist(|redis| redis.call(&load))?.pop().context("no SHA-1")
 }
 
-/// Turns on the keyspace events of lists and strings in the cluster of this node.
-pub(crate) fn turn_on_events(node: usize) -> Result<()> {
+/// Turns on the keyspace events of lists and strings in the primary and in the mirror. That has to precede the first round.
+pub(crate) fn turn_on_events() -> Result<()> {
     let set = "CONFIG SET notify-keyspace-events Kl$";
-    RedisCaller::root(node)?.insist(|redis| redis.call(set)).map(drop)
+    [NODES.start, MIRROR]
+        .into_iter()
+        .try_for_each(|node| RedisCaller::root(node)?.insist(|redis| redis.call(set)).map(drop))
 }
 
 fn commands_of(id: u64) -> Vec<String> {

@@ -18,9 +18,9 @@ pub struct WriteBatch {
     pub applied: Applied,
 }
 
-/// One operation of a batch. A batch lends its operations with `&[u8]` as `B`.
+/// One operation of a batch. A batch lends its operations with references as `B` and `P`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum WriteOperation<B = Bytes> {
+pub enum WriteOperation<B = Bytes, P = BodyPatch> {
     /// Sets a key. The value has two parts that are stored as one. So a caller can add a header
     /// without copying the value.
     Put {
@@ -33,6 +33,43 @@ pub enum WriteOperation<B = Bytes> {
     },
     /// Removes a key. No effect if the key does not exist.
     Delete { key: B },
+    /// Gives a value another head, and changes parts of its body. A key that does not exist counts as empty.
+    Patch { key: B, head: B, patch: P },
+}
+
+/// A change of the body of a large value.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BodyPatch {
+    /// The body of the earlier value follows a head of this length.
+    pub old_head_len: usize,
+    /// The body is cut to this length, or extended with zeros.
+    pub len: usize,
+    /// The bytes that are then overwritten in this order, each with its offset. They have to lie within the body.
+    pub splices: Vec<(usize, Bytes)>,
+}
+
+impl BodyPatch {
+    /// The new body of the value `old`, as a copy.
+    #[must_use]
+    pub fn apply(&self, old: &[u8]) -> Vec<u8> {
+        let mut body = Vec::with_capacity(self.len);
+        body.extend_from_slice(self.kept(old));
+        body.resize(self.len, 0);
+        self.splice(&mut body);
+        body
+    }
+
+    /// The part of the value `old` with which the new body begins.
+    pub(crate) fn kept<'a>(&self, old: &'a [u8]) -> &'a [u8] {
+        let body = old.get(self.old_head_len..).unwrap_or_default();
+        &body[..body.len().min(self.len)]
+    }
+
+    pub(crate) fn splice(&self, body: &mut [u8]) {
+        for (offset, bytes) in &self.splices {
+            body[*offset..][..bytes.len()].copy_from_slice(bytes);
+        }
+    }
 }
 
 /// A list of operations.
@@ -52,8 +89,16 @@ pub struct PackedOperation {
     head_len: u8,
     body_len: u8,
     is_put: bool,
+    unpacked: Option<Box<Unpacked>>,
+}
+
+/// The parts of an operation that keep their own memory.
+#[derive(Clone, Debug, Default)]
+struct Unpacked {
     /// The head and the body, each if it is too long to be packed.
-    long_parts: Option<Box<[Option<Bytes>; 2]>>,
+    long_parts: [Option<Bytes>; 2],
+    /// Takes the place of the body.
+    patch: Option<BodyPatch>,
 }
 
 impl WriteOperations {
@@ -105,6 +150,26 @@ impl WriteOperations {
         }
     }
 
+    /// Turns the put at a position into a patch with the same key and head.
+    pub fn set_patch(&mut self, position: usize, patch: BodyPatch) {
+        self.list[position].unpacked.get_or_insert_default().patch = Some(patch);
+    }
+
+    /// Removes the patch of the operation at a position, which the caller has to replace.
+    pub fn take_patch(&mut self, position: usize) -> Option<BodyPatch> {
+        self.list[position].unpacked.as_mut()?.patch.take()
+    }
+
+    /// The head and the patch of the operation at a position, if that operation is a patch.
+    #[inline]
+    #[must_use]
+    pub fn patch(&self, position: usize) -> Option<(&[u8], &BodyPatch)> {
+        let operation = &self.list[position];
+        operation.unpacked.as_ref()?;
+        let WriteOperation::Patch { head, patch, .. } = self.unpack(operation) else { return None };
+        Some((head, patch))
+    }
+
     /// Moves the last operation to a position, and returns the operation that it replaces there.
     pub fn replace_with_last(&mut self, position: usize) -> PackedOperation {
         self.list.swap_remove(position)
@@ -129,7 +194,7 @@ impl WriteOperations {
         &self.packed[operation.start..][..operation.key_len as usize]
     }
 
-    /// The head and the body of the operation at a position. `None`: the operation is a delete.
+    /// The head and the body of the operation at a position. `None`: the operation is no put.
     #[must_use]
     pub fn value(&self, position: usize) -> Option<[Value<'_>; 2]> {
         let operation = &self.list[position];
@@ -141,12 +206,15 @@ impl WriteOperations {
 
     /// The operations in their order.
     #[inline]
-    pub fn iter(&self) -> impl DoubleEndedIterator<Item = WriteOperation<&[u8]>> {
+    pub fn iter(&self) -> impl DoubleEndedIterator<Item = WriteOperation<&[u8], &BodyPatch>> {
         self.list.iter().map(|operation| self.unpack(operation))
     }
 
     #[inline]
-    fn unpack<'a>(&'a self, operation: &'a PackedOperation) -> WriteOperation<&'a [u8]> {
+    fn unpack<'a>(
+        &'a self,
+        operation: &'a PackedOperation,
+    ) -> WriteOperation<&'a [u8], &'a BodyPatch> {
         let (key, rest) = self.packed[operation.start..].split_at(operation.key_len as usize);
         if !operation.is_put {
             return WriteOperation::Delete { key };
@@ -154,7 +222,10 @@ impl WriteOperations {
         let (head, rest) = rest.split_at(operation.head_len.into());
         let body = &rest[..operation.body_len.into()];
         let part = |index, packed| operation.long_part(index).map_or(packed, |long| &long[..]);
-        WriteOperation::Put { key, head: part(0, head), body: part(1, body) }
+        match operation.unpacked.as_ref().and_then(|it| it.patch.as_ref()) {
+            Some(patch) => WriteOperation::Patch { key, head: part(0, head), patch },
+            None => WriteOperation::Put { key, head: part(0, head), body: part(1, body) },
+        }
     }
 }
 
@@ -164,7 +235,7 @@ impl PackedOperation {
     fn pack(&mut self, index: usize, part: Value<'_>, packed: &mut Vec<u8>) -> u8 {
         let bytes = &*part;
         let Ok(len) = u8::try_from(bytes.len()) else {
-            self.long_parts.get_or_insert_default()[index] = Some(part.into_bytes());
+            self.unpacked.get_or_insert_default().long_parts[index] = Some(part.into_bytes());
             return 0;
         };
         packed.extend_from_slice(bytes);
@@ -173,7 +244,7 @@ impl PackedOperation {
 
     #[inline]
     fn long_part(&self, index: usize) -> Option<&Bytes> {
-        self.long_parts.as_ref()?[index].as_ref()
+        self.unpacked.as_ref()?.long_parts[index].as_ref()
     }
 }
 
@@ -186,6 +257,10 @@ impl FromIterator<WriteOperation> for WriteOperations {
                     list.push(&key, Some([head, body].map(Value::Shared)));
                 }
                 WriteOperation::Delete { key } => list.push(&key, None),
+                WriteOperation::Patch { key, head, patch } => {
+                    list.push(&key, Some([Value::Shared(head), Value::Borrowed(&[])]));
+                    list.set_patch(list.len() - 1, patch);
+                }
             }
         }
         list

@@ -77,8 +77,14 @@ pub trait StorageEngine: Send {
     /// The group has no store, or the engine failed. The replica must stop.
     ///
     /// # Panics
-    /// A key or value is too long, or a key is empty.
+    /// A key or value is too long, a key is empty, or a splice lies outside its body.
     fn write(&mut self, group: GroupId, batch: &WriteBatch) -> Result<(), EngineError>;
+
+    /// By how many bytes a [patch](crate::BodyPatch) can let the body of a value grow in place. `None`: any patch would read the disk, or
+    /// copy the value. Readers who still share the value are not considered.
+    fn spare_bytes(&self, _group: GroupId, _key: &[u8]) -> Option<usize> {
+        None
+    }
 
     /// Reads one key.
     ///

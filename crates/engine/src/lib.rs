@@ -12,6 +12,8 @@
 //! - **Atomic batches.** The operations of a [`WriteBatch`] and its applied position take effect
 //!   together or not at all, also across a restart.
 //! - **Snapshots.** A snapshot shows the store as it was after one batch, regardless of later writes.
+//! - **Patches.** A [`BodyPatch`] changes a value in place only if no reader, snapshot or flush still needs that value. Otherwise it changes
+//!   a copy. Reads, snapshots and files have only whole values.
 //! - **A generation counts once the log says so.** [`StorageEngine::flush`] writes the whole store as
 //!   a new [`Generation`]. It replaces the previous one when the log's record of it is durable. Until
 //!   then, the previous generation stays on disk: a restart opens that one and replays the log from
@@ -43,14 +45,15 @@ mod table_engine;
 mod tables;
 mod value;
 
-pub use batch::{PackedOperation, WriteBatch, WriteOperation, WriteOperations};
+pub use batch::{BodyPatch, PackedOperation, WriteBatch, WriteOperation, WriteOperations};
 pub use engine::{CompactionStatus, EngineStats, StorageEngine};
 pub use heads::{HEAD_BYTES, Scanned, ValueHead};
 pub use job::{Job, JobDone, JobId, JobLane};
 pub use memory::{MemoryEngine, MemoryOptions};
 pub use store::{
-    CompletedFlush, EngineError, Generation, Range, Retention, STORED_KEY_BYTES_MAX,
-    STORED_VALUE_BYTES_MAX, ScanControl, SnapshotId, Staging, StoreSize, StreamError,
+    CompletedFlush, EngineError, Generation, PATCHED_BYTES_MIN, Range, Retention,
+    STORED_KEY_BYTES_MAX, STORED_VALUE_BYTES_MAX, ScanControl, SnapshotId, Staging, StoreSize,
+    StreamError,
 };
 pub use table_engine::{TableEngine, TableGuard, TableOptions};
 pub use tables::{

@@ -163,6 +163,10 @@ impl StorageEngine for MemoryEngine {
         Ok(())
     }
 
+    fn spare_bytes(&self, group: GroupId, key: &[u8]) -> Option<usize> {
+        self.stores.get(group).ok()?.content.spare_bytes(key)
+    }
+
     fn get(&self, group: GroupId, key: &[u8]) -> Result<Option<Value<'_>>, EngineError> {
         let record = self.stores.get(group)?.content.find(key);
         Ok(record.map(|record| Value::Record(RecordValue(record))))

@@ -3,6 +3,7 @@
 mod block;
 mod hash;
 mod index;
+mod large;
 mod record;
 mod table;
 

@@ -10,6 +10,9 @@ pub const STORED_KEY_BYTES_MAX: usize = 16 << 10;
 /// Longest value of a store, in bytes.
 pub const STORED_VALUE_BYTES_MAX: usize = 1 << 30;
 
+/// An engine can [patch](crate::BodyPatch) a value of this size in place. A shorter value is cheap to copy, and belongs in a put.
+pub const PATCHED_BYTES_MIN: usize = 16 << 10;
+
 /// Number of a durable state of one store. Generation 0 is the empty store. Each flush and each
 /// installed snapshot gets a new number from the replica. A record in the log decides which
 /// generation is current.

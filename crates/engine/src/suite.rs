@@ -12,6 +12,7 @@ mod differential;
 mod disk;
 mod durable;
 mod model;
+mod patches;
 mod random;
 mod snapshots;
 mod tables;
@@ -122,7 +123,7 @@ pub type FlushEnd = Result<CompletedFlush, (GroupId, EngineError)>;
 pub type Case = (&'static str, fn(&mut Harness));
 
 /// All cases, grouped by subject.
-pub const CASES: &[&[Case]] = &[basics::CASES, snapshots::CASES, durable::CASES];
+pub const CASES: &[&[Case]] = &[basics::CASES, snapshots::CASES, durable::CASES, patches::CASES];
 
 /// Runs all cases and short differential tests, each with a new harness.
 ///

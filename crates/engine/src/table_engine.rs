@@ -10,6 +10,7 @@
 //!   one atomic step. So it writes only what has changed, and generations share their files. An older
 //!   generation than the newest one cannot be opened any more: [`StorageEngine::open`] returns a newer
 //!   state, whose entries the log still has.
+//! - A patch changes a record of the active buffer in place. The first patch after a flush copies the value into that buffer.
 //! - New tables are created by the first flush of a store, and by the first flush after a snapshot was
 //!   installed. Until the log refers to them, the old tables stay.
 //! - The disk is used only by jobs, which the host runs on other threads. A read that was not fetched
@@ -39,6 +40,7 @@ mod store;
 #[cfg(test)]
 mod tests;
 mod work;
+mod writing;
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -48,7 +50,6 @@ use bytes::Bytes;
 use ringfort_disk::{Disk, DiskCompletion, DiskError, DiskRequest, FileName};
 use ringfort_types::{Applied, GroupId};
 
-use self::buffer::{deleted_record, value_record};
 use self::cache::{ContentId, RecordCache};
 use self::errors::{engine_error, file_name};
 pub use self::guard::TableGuard;
@@ -63,7 +64,7 @@ use self::snapshot::{SnapshotReader, lock};
 use self::staging::Stagings;
 use self::store::{Files, Flushing, Store};
 use self::work::{WriteKind, Writes};
-use crate::batch::{WriteBatch, WriteOperation};
+use crate::batch::WriteBatch;
 use crate::engine::{CompactionStatus, EngineStats, StorageEngine};
 use crate::heads::{Scanned, ValueHead};
 use crate::job::{Job, JobDone, JobId, JobLane};
@@ -271,20 +272,11 @@ impl StorageEngine for TableEngine {
     }
 
     fn write(&mut self, group: GroupId, batch: &WriteBatch) -> Result<(), EngineError> {
-        let store = self.stores.get_mut(&group).ok_or(EngineError::NoStore(group))?;
-        for operation in batch.operations.iter() {
-            let record = match operation {
-                WriteOperation::Put { key, head, body } => {
-                    value_record(key, [head, body], &mut self.scratch)
-                }
-                WriteOperation::Delete { key } => deleted_record(key),
-            };
-            self.cache.put(store.content, record.clone());
-            let grown = store.put(record);
-            self.buffered += if store.compactions.allow_flush() { grown } else { 0 };
-        }
-        store.applied = batch.applied;
-        Ok(())
+        self.write_batch(group, batch)
+    }
+
+    fn spare_bytes(&self, group: GroupId, key: &[u8]) -> Option<usize> {
+        self.stores.get(&group)?.active.find(key)?.spare_bytes()
     }
 
     fn get(&self, group: GroupId, key: &[u8]) -> Result<Option<Value<'_>>, EngineError> {

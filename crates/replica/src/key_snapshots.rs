@@ -123,12 +123,14 @@ impl State {
         batch: &WriteOperations,
     ) -> Result<bool, EngineError> {
         for operation in batch.iter() {
-            let (WriteOperation::Put { key, .. } | WriteOperation::Delete { key }) = operation;
+            let (WriteOperation::Put { key, .. }
+            | WriteOperation::Patch { key, .. }
+            | WriteOperation::Delete { key }) = operation;
             if !(&self.rest.start[..]..&self.rest.end[..]).contains(&key) {
                 continue;
             }
             let is_old = |(head, _): &(Head, usize)| head.version <= self.revision;
-            if let WriteOperation::Put { head, .. } = operation
+            if let WriteOperation::Put { head, .. } | WriteOperation::Patch { head, .. } = operation
                 && Head::decode(head).as_ref().is_none_or(is_old)
             {
                 return Ok(false);

@@ -9,7 +9,7 @@
 //!
 //! Invariants:
 //! - `records` and `index` have the same keys between two batches.
-//! - A record never changes while a snapshot is open, so snapshots can share it.
+//! - A record never changes while a snapshot needs it, so snapshots can share it.
 //! - `history` has each record that was written by batch `w`, superseded by batch `u`, and is
 //!   needed by a view: a view taken after batch `S`, with `w <= S < u`, that has not passed its
 //!   key. It has no record that no view needed when it was superseded.
@@ -21,7 +21,7 @@ use ringfort_types::{Applied, GroupId};
 
 use super::history::History;
 use super::view::View;
-use crate::batch::{WriteBatch, WriteOperation};
+use crate::batch::{BodyPatch, WriteBatch, WriteOperation};
 use crate::records::{IndexBuilder, KeyHasher, OrderedIndex, PointTable, Record, Sequence};
 use crate::store::{Range, ScanControl, SnapshotId, StoreSize};
 use crate::stream::StreamHeader;
@@ -86,15 +86,19 @@ impl Content {
         // session does.
         let mut deleted = None;
         for operation in batch.operations.iter() {
-            match operation {
-                WriteOperation::Put { key, head, body } if self.overwrite(key, [head, body]) => {}
+            let (key, record) = match operation {
+                WriteOperation::Put { key, head, body } if self.overwrite(key, [head, body]) => {
+                    continue;
+                }
                 WriteOperation::Put { key, head, body } => {
-                    if self.put(Record::new(self.sequence, key, [head, body], scratch)) {
-                        match deleted.take() {
-                            Some(old) => self.index.replace(old, key),
-                            None => self.index.insert(key),
-                        }
-                    }
+                    (key, Record::new(self.sequence, key, [head, body], scratch))
+                }
+                WriteOperation::Patch { key, head, patch } if self.patch(key, (head, patch)) => {
+                    continue;
+                }
+                WriteOperation::Patch { key, head, patch } => {
+                    let old = self.find(key).map_or_default(Record::value);
+                    (key, Record::patched(self.sequence, key, old, (head, patch)))
                 }
                 WriteOperation::Delete { key } => {
                     if self.delete(key)
@@ -102,6 +106,13 @@ impl Content {
                     {
                         self.index.remove(earlier);
                     }
+                    continue;
+                }
+            };
+            if self.put(record) {
+                match deleted.take() {
+                    Some(old) => self.index.replace(old, key),
+                    None => self.index.insert(key),
                 }
             }
         }
@@ -119,6 +130,21 @@ impl Content {
                 .records
                 .find_mut(self.hasher.hash(key), key)
                 .is_some_and(|it| it.overwrite(self.sequence, value))
+    }
+
+    /// See [`StorageEngine::spare_bytes`](crate::StorageEngine::spare_bytes).
+    pub(super) fn spare_bytes(&self, key: &[u8]) -> Option<usize> {
+        self.find(key).filter(|it| !is_needed(&self.views, it, self.sequence.next()))?.spare_bytes()
+    }
+
+    /// Applies a patch in place. Returns false if the patch needs a copy.
+    fn patch(&mut self, key: &[u8], patch: (&[u8], &BodyPatch)) -> bool {
+        let Some(record) = self.records.find_mut(self.hasher.hash(key), key) else { return false };
+        let old_len = record.value().len() as u64;
+        let is_patched =
+            !is_needed(&self.views, record, self.sequence) && record.patch(self.sequence, patch);
+        self.size.bytes = self.size.bytes - old_len + record.value().len() as u64;
+        is_patched
     }
 
     /// Returns whether the key is new. The caller then has to add it to the index.
@@ -143,8 +169,7 @@ impl Content {
     /// Keeps a replaced or deleted record if a snapshot still needs it.
     fn supersede(&mut self, old: Record) {
         self.size.bytes -= old.joined().len() as u64;
-        let mut views = self.views.values();
-        if views.any(|view| view.needs(old.key(), old.sequence(), self.sequence)) {
+        if is_needed(&self.views, &old, self.sequence) {
             self.history.keep(old, self.sequence);
         }
     }
@@ -187,6 +212,11 @@ impl Content {
                 .retain(|key, from, until| views.values().any(|view| view.needs(key, from, until)));
         }
     }
+}
+
+/// Whether a snapshot still has to read a record that the batch `until` supersedes.
+fn is_needed(views: &BTreeMap<SnapshotId, View>, record: &Record, until: Sequence) -> bool {
+    views.values().any(|view| view.needs(record.key(), record.sequence(), until))
 }
 
 /// Builds a content from records in key order.

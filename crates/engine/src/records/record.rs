@@ -4,7 +4,7 @@
 //!  8 bytes   reference count
 //!  8 bytes   sequence number of the batch << 16 | length of the key      (Header)
 //!  8 bytes   length of key and value together
-//!  n bytes   key, then value
+//!  n bytes   key, then value; in a [large] record, with free space around them
 //! ```
 //!
 //! The overhead is 24 bytes. With a key of 21 bytes and a value of 265 bytes, a record has 310
@@ -13,7 +13,8 @@
 
 use triomphe::{Arc, ThinArc};
 
-use crate::store::{STORED_KEY_BYTES_MAX, STORED_VALUE_BYTES_MAX};
+use super::large;
+use crate::store::{PATCHED_BYTES_MIN, STORED_KEY_BYTES_MAX, STORED_VALUE_BYTES_MAX};
 
 const KEY_LEN_BITS: u32 = 16;
 const KEY_LEN_MASK: u64 = (1 << KEY_LEN_BITS) - 1;
@@ -51,17 +52,19 @@ impl Record {
         value: [&[u8]; 2],
         scratch: &mut Vec<u8>,
     ) -> Self {
-        const SCRATCH_BYTES_KEPT: usize = 64 << 10;
+        if key.len() + value[0].len() + value[1].len() >= PATCHED_BYTES_MIN {
+            return Self::allocate(
+                sequence,
+                key.len(),
+                &large::lay_out([key, value[0], value[1]], 0),
+            );
+        }
         scratch.clear();
         scratch.extend_from_slice(key);
         for part in value {
             scratch.extend_from_slice(part);
         }
-        let record = Self::from_joined(sequence, key.len(), scratch);
-        if scratch.capacity() > SCRATCH_BYTES_KEPT {
-            *scratch = Vec::new();
-        }
-        record
+        Self::allocate(sequence, key.len(), scratch)
     }
 
     /// Creates a record from a key directly followed by its value.
@@ -70,6 +73,15 @@ impl Record {
     /// The key is empty or longer than [`STORED_KEY_BYTES_MAX`], or the value is longer than
     /// [`STORED_VALUE_BYTES_MAX`].
     pub(crate) fn from_joined(sequence: Sequence, key_len: usize, joined: &[u8]) -> Self {
+        match joined.len() < PATCHED_BYTES_MIN {
+            true => Self::allocate(sequence, key_len, joined),
+            false => Self::allocate(sequence, key_len, &large::lay_out([joined, &[], &[]], 0)),
+        }
+    }
+
+    /// Creates a record with these [bytes](Self::bytes).
+    pub(super) fn allocate(sequence: Sequence, key_len: usize, bytes: &[u8]) -> Self {
+        let joined = large::used(bytes);
         assert!(
             (1..=STORED_KEY_BYTES_MAX).contains(&key_len),
             "a stored key must have 1 to {STORED_KEY_BYTES_MAX} bytes, not {key_len}"
@@ -80,21 +92,30 @@ impl Record {
             joined.len() - key_len
         );
         let header = Header(sequence.0 << KEY_LEN_BITS | key_len as u64);
-        Self(ThinArc::from_header_and_slice(header, joined))
+        Self(ThinArc::from_header_and_slice(header, bytes))
     }
 
     /// Replaces the value in its place. Returns false if the record is shared, or the new value has another length.
     pub(crate) fn overwrite(&mut self, sequence: Sequence, [head, body]: [&[u8]; 2]) -> bool {
-        let key_len = self.key_len();
-        self.value().len() == head.len() + body.len()
-            && self.0.with_arc_mut(|shared| {
-                let Some(own) = Arc::get_mut(shared) else { return false };
-                *own.header_mut() = Header(sequence.0 << KEY_LEN_BITS | key_len as u64);
-                let (of_head, of_body) = own.slice_mut()[key_len..].split_at_mut(head.len());
+        let (key_len, used) = (self.key_len(), large::used(self.bytes()));
+        used.len() == key_len + head.len() + body.len()
+            && self.change(sequence, |bytes| {
+                let (of_head, of_body) = bytes[used][key_len..].split_at_mut(head.len());
                 of_head.copy_from_slice(head);
                 of_body.copy_from_slice(body);
-                true
             })
+    }
+
+    /// Changes the [bytes](Self::bytes) in their place. Returns false if the record is shared.
+    #[inline]
+    pub(super) fn change(&mut self, sequence: Sequence, edit: impl FnOnce(&mut [u8])) -> bool {
+        let key_len = self.key_len();
+        self.0.with_arc_mut(|shared| {
+            let Some(own) = Arc::get_mut(shared) else { return false };
+            *own.header_mut() = Header(sequence.0 << KEY_LEN_BITS | key_len as u64);
+            edit(own.slice_mut());
+            true
+        })
     }
 
     /// The batch that wrote the record.
@@ -104,16 +125,23 @@ impl Record {
 
     #[inline]
     pub(crate) fn key(&self) -> &[u8] {
-        &self.0.slice[..self.key_len()]
+        &self.joined()[..self.key_len()]
     }
 
     #[inline]
     pub(crate) fn value(&self) -> &[u8] {
-        &self.0.slice[self.key_len()..]
+        &self.joined()[self.key_len()..]
     }
 
     /// The key, directly followed by the value.
+    #[inline]
     pub(crate) fn joined(&self) -> &[u8] {
+        &self.bytes()[large::used(self.bytes())]
+    }
+
+    /// The key and the value, with the free space of a [large] record.
+    #[inline]
+    pub(crate) fn bytes(&self) -> &[u8] {
         &self.0.slice
     }
 

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use ringfort_types::{Applied, GroupId, Index, Term};
 
 use super::random::Random;
-use crate::batch::{WriteBatch, WriteOperation};
+use crate::batch::{BodyPatch, WriteBatch, WriteOperation};
 use crate::engine::StorageEngine;
 use crate::heads::ValueHead;
 use crate::store::{Range, ScanControl, StoreSize};
@@ -31,6 +31,10 @@ impl Model {
                 }
                 WriteOperation::Delete { key } => {
                     self.records.remove(key);
+                }
+                WriteOperation::Patch { key, head, patch } => {
+                    let value = self.records.entry(key.to_vec()).or_default();
+                    *value = [head, &patch.apply(value)].concat();
                 }
             }
         }
@@ -198,9 +202,26 @@ pub(super) fn random_value(random: &mut Random) -> Vec<u8> {
     random.bytes(len)
 }
 
+/// A patch of one of a few keys, so that patches follow each other. Most of them keep the length of the body.
+fn random_patch(random: &mut Random) -> WriteOperation {
+    let key = vec![[0, 39, 78][random.below(3)]].into();
+    let len = if random.percent(70) { 20_000 } else { 100 + random.below(40_000) };
+    let head = random.bytes(if len % 2 == 0 { 9 } else { 17 }).into();
+    let old_head_len = if random.percent(80) { 9 } else { random.below(60) };
+    let splices = (0..random.below(3)).map(|_| (random.below(len - 50), random.bytes(50).into()));
+    WriteOperation::Patch {
+        key,
+        head,
+        patch: BodyPatch { old_head_len, len, splices: splices.collect() },
+    }
+}
+
 /// A batch of a few random operations.
 pub(super) fn random_batch(random: &mut Random, index: u64) -> WriteBatch {
     let operations = (0..random.below(9)).map(|_| {
+        if random.percent(10) {
+            return random_patch(random);
+        }
         let key = random_key(random);
         if random.percent(30) { delete(&key) } else { put(&key, &random_value(random)) }
     });

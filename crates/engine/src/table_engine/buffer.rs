@@ -4,6 +4,7 @@
 use std::ops::Bound;
 use std::sync::Arc;
 
+use crate::batch::BodyPatch;
 use crate::records::{KeyHasher, Keys, OrderedIndex, PointTable, Record, Sequence};
 use crate::store::Range;
 
@@ -41,7 +42,7 @@ pub(super) fn is_deleted(record: &Record) -> bool {
 
 /// Approximate memory of a record.
 pub(super) fn memory_of(record: &Record) -> usize {
-    record.joined().len() + RECORD_OVERHEAD
+    record.bytes().len() + RECORD_OVERHEAD
 }
 
 impl Buffer {
@@ -50,8 +51,8 @@ impl Buffer {
         Self { hasher, records, index, len: 0, bytes: 0 }
     }
 
-    /// Sets or deletes a key.
-    pub(super) fn put(&mut self, record: Record) {
+    /// Sets or deletes a key, and returns its record.
+    pub(super) fn put(&mut self, record: Record) -> Record {
         self.bytes += memory_of(&record);
         let shared = record.clone();
         match self.records.put(record, &self.hasher) {
@@ -61,6 +62,20 @@ impl Buffer {
                 self.len += 1;
             }
         }
+        shared
+    }
+
+    /// Patches the value of a key, and returns its record. `base` is that value if the buffer has no record of the key.
+    pub(super) fn patch(&mut self, key: &[u8], base: &[u8], patch: (&[u8], &BodyPatch)) -> Record {
+        let mut own = self.records.find_mut(self.hasher.hash(key), key);
+        if let Some(record) = &mut own
+            && record.patch(Sequence::default(), patch)
+        {
+            return record.clone();
+        }
+        let old = own.map_or(base, |record| record.value());
+        let record = Record::patched(Sequence::default(), key, old, patch);
+        self.put(record)
     }
 
     /// The record of a key that was changed.

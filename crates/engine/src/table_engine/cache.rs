@@ -172,6 +172,11 @@ impl RecordCache {
         true
     }
 
+    /// Forgets the record of a key.
+    pub(super) fn remove(&mut self, content: ContentId, key: &[u8]) {
+        self.records.remove(&self.lookup(content, key));
+    }
+
     /// Approximate memory, in bytes.
     pub(super) fn bytes(&self) -> u64 {
         self.records.weight()

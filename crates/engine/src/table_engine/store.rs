@@ -26,7 +26,7 @@ pub(super) struct Flushing {
 pub(super) struct Store {
     pub(super) applied: Applied,
     pub(super) content: ContentId,
-    active: Buffer,
+    pub(super) active: Buffer,
     /// Buffers that do not change any more, oldest first.
     frozen: Vec<Arc<Buffer>>,
     /// Below the buffers. `None`: there is nothing below.
@@ -61,13 +61,6 @@ impl Store {
         let hasher = Arc::clone(&self.hasher);
         let flushing = self.flushing.take();
         *self = Self { flushing, applied, active: buffer, ..Self::new(content, hasher) };
-    }
-
-    /// Sets or deletes a key. Returns by how many bytes the buffers have grown.
-    pub(super) fn put(&mut self, record: Record) -> usize {
-        let before = self.active.bytes();
-        self.active.put(record);
-        self.active.bytes().saturating_sub(before)
     }
 
     /// The record of a key that is in a buffer.

@@ -5,6 +5,7 @@ mod budgets;
 use ringfort_types::Index;
 
 use super::*;
+use crate::batch::WriteOperation;
 use crate::suite::{self, Differential, Harness, MemoryDisk, ModelTables};
 use crate::tables::TableStore;
 

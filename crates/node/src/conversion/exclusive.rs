@@ -221,6 +221,10 @@ impl StorageEngine for ExclusiveEngine {
         self.engine.fetch_head(group, key)
     }
 
+    fn spare_bytes(&self, group: GroupId, key: &[u8]) -> Option<usize> {
+        self.engine.spare_bytes(group, key)
+    }
+
     fn fetch_bytes_max(&self) -> usize {
         self.engine.fetch_bytes_max()
     }

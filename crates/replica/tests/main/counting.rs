@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use ringfort_disk::{Disk, DiskCompletion, DiskError, DiskRequest, FileName};
 use ringfort_engine::{
-    CompletedFlush, EngineError, EngineStats, Generation, MemoryEngine, Range, Retention,
-    ScanControl, SnapshotId, StorageEngine, StoreSize, StreamError, Value, WriteBatch,
+    BodyPatch, CompletedFlush, EngineError, EngineStats, Generation, MemoryEngine, Range,
+    Retention, ScanControl, SnapshotId, StorageEngine, StoreSize, StreamError, Value, WriteBatch,
     WriteOperation,
 };
 use ringfort_types::{Applied, GroupId};
@@ -41,9 +41,10 @@ impl ColdCache {
     }
 }
 
-fn put_bytes(operation: WriteOperation<&[u8]>) -> usize {
+fn put_bytes(operation: WriteOperation<&[u8], &BodyPatch>) -> usize {
     match operation {
         WriteOperation::Put { key, head, body } => key.len() + head.len() + body.len(),
+        WriteOperation::Patch { key, head, patch } => key.len() + head.len() + patch.len,
         WriteOperation::Delete { .. } => 0,
     }
 }

@@ -64,7 +64,9 @@ impl ObservedEngine {
     fn remember(&mut self, group: GroupId, batch: &WriteBatch) -> Result<(), EngineError> {
         let mut undo = WriteBatch::new([], batch.applied);
         for operation in batch.operations.iter().rev() {
-            let (WriteOperation::Put { key, .. } | WriteOperation::Delete { key }) = operation;
+            let (WriteOperation::Put { key, .. }
+            | WriteOperation::Patch { key, .. }
+            | WriteOperation::Delete { key }) = operation;
             let old = self.inner.get(group, key)?;
             undo.operations.push(key, old.map(|old| [old, Value::Borrowed(&[])]));
         }
@@ -284,6 +286,10 @@ impl StorageEngine for ObservedEngine {
 
     fn fetch_head(&mut self, group: GroupId, key: &[u8]) -> bool {
         self.inner.fetch_head(group, key)
+    }
+
+    fn spare_bytes(&self, group: GroupId, key: &[u8]) -> Option<usize> {
+        self.inner.spare_bytes(group, key)
     }
 
     fn fetch_bytes_max(&self) -> usize {

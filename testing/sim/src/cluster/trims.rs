@@ -122,7 +122,7 @@ impl Ledger {
                 WriteOperation::Delete { key } if key[0] == HISTORY => {
                     removed = removed.max(Some((&key[1..]).get_u64()));
                 }
-                WriteOperation::Delete { .. } => {}
+                WriteOperation::Delete { .. } | WriteOperation::Patch { .. } => {}
             }
         }
         if let Some(position) = removed {

@@ -2,6 +2,7 @@
 
 use ringfort_redis::testing::Server;
 
+use crate::queries::work_of;
 use crate::types::check;
 
 /// A `PFADD` of the numbers below `count`.
@@ -48,4 +49,17 @@ fn a_corrupt_value_gets_an_error_and_stays() {
     // No element can give a register this value.
     server.call(&[&b"SET"[..], b"p", &[&b"HYLL\0"[..], &[0xff; 12299]].concat()]);
     check(server, "PFCOUNT p -> 9223372036854775807");
+}
+
+#[test]
+fn a_large_value_stores_its_current_count() {
+    for count in [500, 5000] {
+        let server = &mut Server::new(1);
+        server.call(&pfadd("p", count / 2));
+        server.call(&pfadd("p", count));
+        server.run("PFMERGE q p");
+        let computed = server.run("PFCOUNT p absent");
+        assert_eq!(server.run("PFCOUNT p\nPFCOUNT q"), computed.repeat(2));
+        assert!(work_of(server, "PFCOUNT p") <= work_of(server, "GET p"));
+    }
 }

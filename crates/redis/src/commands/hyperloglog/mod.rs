@@ -36,7 +36,7 @@ fn pfadd(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
     Ok(Reply::count(is_changed))
 }
 
-/// Redis stores the estimate in the string. Here that would cost a commit, which takes much longer than the estimate.
+/// Redis stores the estimate in the string. Here that would cost a commit, so the commands that change a large value store its estimate.
 fn pfcount(db: &mut Db<'_>, names: &[Bytes]) -> Result<Reply> {
     let (first, _) = read(db, &names[0])?;
     if let (Some(value), [_]) = (&first, names)
@@ -71,7 +71,7 @@ fn decode(db: &mut Db<'_>, value: Option<&[u8]>) -> Result<Sketch> {
 }
 
 fn save(db: &mut Db<'_>, name: &[u8], sketch: Sketch, due: Option<ShardTime>) -> Result<()> {
-    db.spend(sketch.coding_work())?;
+    db.spend(sketch.coding_work() + sketch.pass_work())?;
     db.put(name, Entry::of_string(sketch.encode().into(), due))?;
     db.notify(Events::of(Kind::String), "pfadd", name)
 }

@@ -20,6 +20,27 @@ const DENSE_BYTES: usize = REGISTERS * 6 / 8;
 /// The default of Redis's setting `hll-sparse-max-bytes`.
 const SPARSE_BYTES_MAX: usize = 3000;
 const SPARSE_RANK_MAX: u8 = 32;
+/// A value with so many bytes of registers stores its count. Fewer registers are counted in about a microsecond.
+const COUNTED_BYTES_MIN: usize = 256;
+
+/// What two neighbouring dense registers add to the sums of the estimator, by their 12 bits. A register with a rank from 1 to
+/// [`WEIGHED_RANK_MAX`] adds 2^-rank in fixed point, an empty register adds [`EMPTY_WEIGHT`], and any other sets [`UNWEIGHED`].
+static PAIR_WEIGHTS: [u64; 1 << 12] = {
+    const fn weight(rank: usize) -> u64 {
+        if rank == 0 { EMPTY_WEIGHT } else { 1 << (WEIGHED_RANK_MAX - rank) }
+    }
+    let (mut weights, mut bits) = ([UNWEIGHED; 1 << 12], 0);
+    while bits < weights.len() {
+        if bits & 0x3f <= WEIGHED_RANK_MAX && bits >> 6 <= WEIGHED_RANK_MAX {
+            weights[bits] = weight(bits & 0x3f) + weight(bits >> 6);
+        }
+        bits += 1;
+    }
+    weights
+};
+const WEIGHED_RANK_MAX: usize = 32;
+const EMPTY_WEIGHT: u64 = 1 << (WEIGHED_RANK_MAX + INDEX_BITS);
+const UNWEIGHED: u64 = 1 << 63;
 
 const INVALID: Error = Error::of("WRONGTYPE Key is not a valid HyperLogLog string value.");
 const CORRUPT: Error = Error::of("INVALIDOBJ Corrupted HLL object detected");
@@ -31,7 +52,7 @@ pub(super) enum Sketch {
     Dense(Vec<u8>),
 }
 
-/// The count that Redis has stored in a value, unless that count is stale.
+/// The count that is stored in a value, unless that count is stale.
 pub(super) fn cached_count(value: &[u8]) -> Result<Option<i64>> {
     split(value).map(|(_, count, _)| (count >= 0).then_some(count))
 }
@@ -48,7 +69,8 @@ impl Sketch {
 
     pub(super) fn encode(mut self) -> Vec<u8> {
         let with_header = |encoding: u8, body: &[u8]| {
-            [b"HYLL", &[encoding, 0, 0, 0][..], &i64::MIN.to_le_bytes(), body].concat()
+            let count = if body.len() < COUNTED_BYTES_MIN { i64::MIN } else { self.count() };
+            [b"HYLL", &[encoding, 0, 0, 0][..], &count.to_le_bytes(), body].concat()
         };
         match &self {
             Self::Dense(body) => with_header(DENSE, body),
@@ -75,18 +97,17 @@ impl Sketch {
         if matches!(other, Self::Dense(_)) {
             self.make_dense();
         }
-        other.visit(|index, rank| _ = self.raise(index, rank));
+        match (&mut *self, other) {
+            (Self::Dense(own), Self::Dense(other)) => merge_dense(own, other),
+            _ => other.visit(|index, rank| _ = self.raise(index, rank)),
+        }
     }
 
     /// Ertl's improved estimator, which needs no correction for small or large counts.
     #[expect(clippy::cast_possible_truncation, reason = "only a forged value saturates")]
     pub(super) fn count(&self) -> i64 {
-        let (mut histogram, all) = ([0_u32; 64], REGISTERS as f64);
-        self.visit(|_, rank| histogram[usize::from(rank)] += 1);
-        let zeros = all - f64::from(histogram[1..].iter().sum::<u32>());
-        let saturated = all * tau(1.0 - f64::from(histogram[RANK_BITS + 1]) / all);
-        let ordinary = histogram[1..=RANK_BITS].iter();
-        let sum = ordinary.rfold(saturated, |sum, count| (sum + f64::from(*count)) / 2.0);
+        let quickly = if let Self::Dense(body) = self { dense_sums(body) } else { None };
+        let ((zeros, sum), all) = (quickly.unwrap_or_else(|| self.sums()), REGISTERS as f64);
         let alpha = std::f64::consts::LOG2_E / 2.0;
         (alpha * all * all / (sum + all * sigma(zeros / all))).round() as i64
     }
@@ -95,7 +116,7 @@ impl Sketch {
     pub(super) fn pass_work(&self) -> u64 {
         match self {
             Self::Sparse(registers) => 200 + 10 * registers.len() as u64,
-            Self::Dense(_) => 2 * REGISTERS as u64,
+            Self::Dense(_) => REGISTERS as u64 / 4,
         }
     }
 
@@ -105,6 +126,16 @@ impl Sketch {
             Self::Sparse(_) => self.pass_work(),
             Self::Dense(body) => body.len() as u64 / 16,
         }
+    }
+
+    /// The number of empty registers, and the sum of 2^-rank over the other registers.
+    fn sums(&self) -> (f64, f64) {
+        let (mut histogram, all) = ([0_u32; 64], REGISTERS as f64);
+        self.visit(|_, rank| histogram[usize::from(rank)] += 1);
+        let zeros = all - f64::from(histogram[1..].iter().sum::<u32>());
+        let saturated = all * tau(1.0 - f64::from(histogram[RANK_BITS + 1]) / all);
+        let ordinary = histogram[1..=RANK_BITS].iter();
+        (zeros, ordinary.rfold(saturated, |sum, count| (sum + f64::from(*count)) / 2.0))
     }
 
     /// Visits the registers with their indexes. It may omit those that are zero.
@@ -150,6 +181,36 @@ fn split(value: &[u8]) -> Result<(u8, i64, &[u8])> {
             Ok((encoding, i64::from_le_bytes(count), body))
         }
         _ => Err(INVALID),
+    }
+}
+
+/// Exactly what [`Sketch::sums`] returns. `None`: a register has a high rank, as happens after billions of elements.
+fn dense_sums(body: &[u8]) -> Option<(f64, f64)> {
+    let (mut total, mut flags) = (0_u64, 0);
+    for &[low, middle, high] in body.as_chunks().0 {
+        let bits = usize::from(low) | usize::from(middle) << 8 | usize::from(high) << 16;
+        let (first, second) = (PAIR_WEIGHTS[bits & 0xfff], PAIR_WEIGHTS[bits >> 12]);
+        (total, flags) = (total.wrapping_add(first).wrapping_add(second), flags | first | second);
+    }
+    let sum = (total % EMPTY_WEIGHT) as f64 / (1_u64 << WEIGHED_RANK_MAX) as f64;
+    (flags & UNWEIGHED == 0).then_some(((total / EMPTY_WEIGHT) as f64, sum))
+}
+
+/// Raises each dense register to that of `other`, eight registers at a time.
+fn merge_dense(body: &mut [u8], other: &[u8]) {
+    /// The lowest bit of every second register.
+    const LOWEST: u64 = 0x0010_0100_1001;
+    let widen = |[a, b, c, d, e, f]: [u8; 6]| u64::from_le_bytes([a, b, c, d, e, f, 0, 0]);
+    let maxima = |left: u64, right: u64| {
+        let (left, right) = (left & (LOWEST * 0x3f), right & (LOWEST * 0x3f));
+        // The bit above a register survives the subtraction if the left register is not smaller.
+        let is_left = ((((left | LOWEST << 6) - right) >> 6) & LOWEST) * 0x3f;
+        left & is_left | right & !is_left
+    };
+    for (own, other) in body.as_chunks_mut().0.iter_mut().zip(other.as_chunks().0) {
+        let (left, right) = (widen(*own), widen(*other));
+        let merged = maxima(left, right) | maxima(left >> 6, right >> 6) << 6;
+        own.copy_from_slice(&merged.to_le_bytes()[..6]);
     }
 }
 
@@ -234,4 +295,36 @@ fn murmur_hash_64a(bytes: &[u8]) -> u64 {
         hash = multiply(hash ^ tail.iter().rfold(0, |word, byte| word << 8 | u64::from(*byte)));
     }
     fold(multiply(fold(hash)))
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    /// A dense body that repeats these ranks.
+    fn dense(ranks: &[u8]) -> Vec<u8> {
+        let mut body = vec![0; DENSE_BYTES];
+        (0..REGISTERS).for_each(|index| set(&mut body, index, ranks[index % ranks.len()]));
+        body
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(32))]
+
+        #[test]
+        fn the_quick_sums_are_exact(ranks in prop::collection::vec(0..=33_u8, 1..20)) {
+            let expected = (!ranks.contains(&33)).then(|| Sketch::Dense(dense(&ranks)).sums());
+            prop_assert_eq!(dense_sums(&dense(&ranks)), expected);
+        }
+
+        #[test]
+        fn a_merge_takes_the_higher_ranks(pairs in prop::collection::vec([0..64_u8, 0..64], 1..99)) {
+            let body_of = |rank: fn(&[u8; 2]) -> u8| dense(&Vec::from_iter(pairs.iter().map(rank)));
+            let mut merged = body_of(|it| it[0]);
+            merge_dense(&mut merged, &body_of(|it| it[1]));
+            prop_assert!(merged == body_of(|it| it[0].max(it[1])));
+        }
+    }
 }

@@ -83,6 +83,18 @@ pub enum NodeGuard {
     WatchSeesRemovals,
     /// The pages of a removed Redis collection are deleted.
     PagesAreSwept,
+    /// A Redis command takes an open tree to the version that the tree's key names.
+    OpenTreesFollowTheirKeys,
+    /// A journal that differs from its checksum is damaged.
+    JournalsAreChecked,
+    /// The journal of a Redis collection says when a page has been stored.
+    StoredPagesVoidTheirEdits,
+    /// The journal of a Redis collection that shrinks to one page is deleted.
+    JournalsAreSwept,
+    /// Beyond their bounds, the journals of Redis collections do not grow.
+    JournalsAreBounded,
+    /// A Redis collection gets a journal only when all nodes can read journals.
+    JournalsNeedTheirLevel,
     /// A blocked Redis command that begins to wait finds an element that has arrived since the command ran.
     WaitsLookAtTheirKeys,
     /// A Redis program waits while a long program has locked its database.

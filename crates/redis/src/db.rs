@@ -22,7 +22,7 @@ use ringfort_types::random::Random;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 pub use self::entry::Entry;
-pub(crate) use self::pages::{PageId, StoredPage};
+pub(crate) use self::pages::PageWrite;
 pub(crate) use self::warming::WARMED_NAMES_MAX;
 pub use self::warming::warm_requests;
 use crate::Leader;

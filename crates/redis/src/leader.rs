@@ -10,7 +10,10 @@ use ringfort_types::random::Random;
 use crate::buffer::Buffer;
 use crate::cursors::Cursors;
 use crate::program_limits::{ProgramLimits, out_of_memory, shared_bytes};
-use crate::{Error, RoundEffects, ScriptHost};
+use crate::{Error, OpenTrees, RoundEffects, ScriptHost, TreeGuard};
+
+/// The memory of the trees that a long program keeps open between its commands.
+const LONG_OPEN_BYTES: usize = 2 << 20;
 
 /// The times at which a round runs.
 #[derive(Clone, Copy, Debug)]
@@ -35,6 +38,7 @@ pub struct Leader {
     pub(crate) hash_seed: u64,
     /// The empty buffer of the last round, whose memory the next round reuses.
     pub(crate) spare_buffer: Option<Box<Buffer>>,
+    pub trees: OpenTrees,
     /// The last reply to `TIME`, in microseconds of Unix time.
     last_unix_us: u64,
     /// The size at which a page of a collection is split. Only tests change it.
@@ -53,6 +57,10 @@ pub struct Leader {
     pub can_flush: bool,
     /// Whether the shard runs trials, so that answers may invite them.
     pub allows_trials: bool,
+    /// Whether all nodes can read journals, and pages in several parts.
+    pub allows_journals: bool,
+    /// The guard that a mutant lacks.
+    pub without: Option<TreeGuard>,
     /// The quotas for which programs compute their growth.
     pub quotas: Arc<Quotas>,
     #[cfg(feature = "lua")]
@@ -70,6 +78,7 @@ impl Leader {
             draws: Random::new(!seed),
             hash_seed: Random::new(seed).fork(1 << 8).next(),
             spare_buffer: None,
+            trees: OpenTrees::default(),
             last_unix_us: 0,
             page_bytes: 1024,
             limits: ProgramLimits::default(),
@@ -80,6 +89,8 @@ impl Leader {
             events: Events::default(),
             can_flush: true,
             allows_trials: false,
+            allows_journals: false,
+            without: None,
             quotas: Arc::default(),
             #[cfg(feature = "lua")]
             interpreter: crate::script::Interpreter::default(),
@@ -96,6 +107,17 @@ impl Leader {
         self.spare_buffer.insert(effects.buffer).clear();
     }
 
+    /// Lets time pass for the open trees. `leads` tells whether the worker leads a database.
+    pub fn handle_tick(&self, leads: impl FnMut(u32) -> bool) {
+        self.trees.handle_tick(self, leads);
+    }
+
+    /// Whether the guard is in place.
+    #[inline]
+    pub(crate) fn has(&self, guard: TreeGuard) -> bool {
+        !cfg!(debug_assertions) || self.without != Some(guard)
+    }
+
     pub(crate) fn cursors(&self) -> MutexGuard<'_, Cursors> {
         // Only one thread uses the cursors, and a panic ends the process.
         self.cursors.lock().unwrap_or_else(PoisonError::into_inner)
@@ -106,7 +128,7 @@ impl Leader {
         self.random.next()
     }
 
-    /// The leader for a long program, which has its own sandbox and its own random numbers.
+    /// The leader for a long program, which has its own sandbox, open trees and random numbers.
     pub(crate) fn fork(&mut self, moment: Moment) -> Self {
         let Self { last_unix_us, page_bytes, limits, free_bytes, script_host, events, .. } = *self;
         self.next_unix_us(moment);
@@ -115,7 +137,8 @@ impl Leader {
             cursors,
             last_unix_us,
             page_bytes,
-            limits,
+            limits: ProgramLimits { open_bytes: limits.open_bytes.min(LONG_OPEN_BYTES), ..limits },
+            allows_journals: self.allows_journals,
             free_bytes,
             spare_bytes: self.spare_bytes,
             clock_id: self.clock_id,

@@ -28,6 +28,12 @@ pub struct ProgramLimits {
     pub piece_bytes: usize,
     /// A shorter value is always logged whole.
     pub patched_bytes_min: usize,
+    /// The memory of a worker's open trees, if the worker has enough free memory.
+    pub open_bytes: usize,
+    /// The size of one generation of a tree's journal.
+    pub generation_bytes: usize,
+    /// A tree begins a journal after so many changes of elements within one tick.
+    pub journal_changes_min: u32,
 }
 
 impl Default for ProgramLimits {
@@ -39,6 +45,9 @@ impl Default for ProgramLimits {
             slice: Duration::from_millis(1),
             piece_bytes: 256 << 10,
             patched_bytes_min: 128,
+            open_bytes: 64 << 20,
+            generation_bytes: 4 << 20,
+            journal_changes_min: 32,
         }
     }
 }

@@ -19,7 +19,7 @@ pub use crate::collection::audit::{Audit, audit};
 use crate::collection::checksum;
 use crate::connection::{Action, Client, Connection, Limits, Sessions};
 use crate::{Admission, Db, Leader, Moment, Reply, Round};
-use crate::{flush, long, sweeper};
+use crate::{flush, long, sweeper, write_back};
 
 /// The keys of all databases.
 #[derive(Clone, Debug, Default)]
@@ -213,13 +213,17 @@ impl Server {
             let empty_databases = empty.expect("a store in memory has no obstacles");
             return RedisAnswer { empty_databases, ..RedisAnswer::default() };
         }
-        let mut round = Round::reusing(self.moment(), &mut self.leader);
-        round.allows_long = self.allows_long;
-        let answer =
-            round.run((&mut self.store, &mut self.leader), request, &mut |_| Admission::Admit);
-        let effects = round.finish();
-        self.store.apply(effects.to_vec());
-        self.leader.recycle(effects);
+        self.write_back();
+        let mut answer = Err(Obstacle::Replay);
+        while answer == Err(Obstacle::Replay) {
+            let mut round = Round::reusing(self.moment(), &mut self.leader);
+            round.allows_long = self.allows_long;
+            answer =
+                round.run((&mut self.store, &mut self.leader), request, &mut |_| Admission::Admit);
+            let effects = round.finish();
+            self.store.apply(effects.to_vec());
+            self.leader.recycle(effects);
+        }
         answer.unwrap_or_else(|obstacle| {
             assert_eq!(obstacle, Obstacle::Long, "a store in memory has no obstacles");
             self.execute_long(request).unwrap_or_else(|error| long::answer_with(&error.into()))
@@ -275,6 +279,20 @@ impl Server {
         let result = round.run_internal((&mut self.store, &mut self.leader), 0, work);
         self.store.apply(round.finish().to_vec());
         result
+    }
+
+    /// Runs one small step for each journal that is due. Returns whether any journal was due.
+    pub fn write_back(&mut self) -> bool {
+        let due = self.leader.trees.due(|_| true);
+        for (tree, _) in &due {
+            let mut round = Round::new(self.moment());
+            let on = (&mut self.store as &mut dyn Store, &mut self.leader);
+            // A step that fails changes nothing, and the commands on its tree report the failure.
+            if round.run_internal(on, tree.database, |db| write_back(db, tree.id, 2)).is_ok() {
+                self.store.apply(round.finish().to_vec());
+            }
+        }
+        !due.is_empty()
     }
 
     /// Deletes the pages that no key of database 0 holds.

@@ -130,6 +130,7 @@ pub async fn prepare(restore: Restore<'_>) -> Result<Prepared<'_>, Error> {
         None => {
             refuse_outdated(&restore, &verified, &description)?;
             needs.collections.check(&mapping)?;
+            needs.collections.check_level(description.feature_level)?;
             redis::check_cluster(&calls, description.shards, &mapping).await?;
             let present =
                 range::count(&calls, description.shards, &mapping, restore.replaces).await?;

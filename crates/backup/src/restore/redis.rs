@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use ringfort_request::redis::keys::{self, CollectionHead};
 use ringfort_request::{Change, ChangeKind};
+use ringfort_types::FeatureLevel;
 
 use super::mapping::Mapping;
 use super::range;
@@ -21,6 +22,8 @@ pub(super) struct Collections {
     databases: BTreeSet<u32>,
     /// Whether the restored prefix has a key or a page of a large collection. An earlier restore may have given them any name.
     is_any_restored: bool,
+    /// Whether the restored prefix has a key that version 0.4.0 cannot read.
+    needs_journals: bool,
 }
 
 impl Collections {
@@ -31,6 +34,19 @@ impl Collections {
         if change.kind() == ChangeKind::Put && (is_page || has_pages) {
             self.databases.extend(keys::split(&change.key).map(|(database, _)| database));
             self.is_any_restored |= change.key.starts_with(prefix);
+            self.needs_journals |=
+                change.key.starts_with(prefix) && keys::needs_journals(&change.key);
+        }
+    }
+
+    /// Refuses a restore into a cluster in which some nodes could take the collections for damaged.
+    pub(super) fn check_level(&self, level: u32) -> Result<(), Error> {
+        let needed = FeatureLevel::REDIS_JOURNALS.0;
+        match self.needs_journals && level < needed.into() {
+            true => Err(Error::Cluster(format!(
+                "the backup has Redis collections that need feature level {needed}, and the cluster has level {level}. Nothing was changed. Finish the cluster's upgrade first"
+            ))),
+            false => Ok(()),
         }
     }
 
@@ -85,4 +101,28 @@ fn refusal(mapping: &Mapping, database: u32, place: &str) -> Error {
     Error::Usage(format!(
         "the restore covers only a part of Redis database {database}, and the {place} has large collections, which the restore could separate from their pages. Nothing was changed. {remedy}"
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_journal_is_restored_only_at_its_feature_level() {
+        for (number, prefix, is_refused) in
+            [(1 << 47, "", false), (0xff << 48, "", true), (0xff << 48, "a", false)]
+        {
+            let key = [&b"{redis0}~"[..], &keys::page_name(1, number)].concat().into();
+            let value = [&keys::MARKER[..], &[keys::PAGE]].concat().into();
+            let mut collections = Collections::default();
+            collections.note(
+                &Change { key, value, kind: ChangeKind::Put.into(), ..Change::default() },
+                prefix.as_bytes(),
+            );
+            assert_eq!(
+                [7, 8].map(|level| collections.check_level(level).is_err()),
+                [is_refused, false]
+            );
+        }
+    }
 }

@@ -71,6 +71,11 @@ pub struct RoundStats {
     pub paused: u64,
     /// Pages of removed collections whose deletion was proposed.
     pub swept: u64,
+    /// Keys that were written or deleted to write journals back.
+    pub written_back: u64,
+    /// The present memory of the open trees, and the present size of their journals.
+    pub open_tree_bytes: u64,
+    pub journal_bytes: u64,
     /// Large answers that were discarded before their connections had released them.
     pub answers_discarded: u64,
     /// Redis keys that have expired while this worker led their shard.

@@ -3,10 +3,13 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use ringfort_request::redis::keys::{self, CollectionHead, INTERNAL, NAMES};
+use ringfort_request::redis::keys::{self, CollectionHead, INTERNAL, NAMES, Pages};
 
-use super::page::{Child, Page};
-use super::pager::{ROOT, Root, checksum};
+use super::journal::{DESCRIPTOR, Journal, Replay};
+use super::page::Child;
+use super::slots::Slots;
+use super::stored::{self, ROOT, Root};
+use crate::error::{Error, Result};
 
 /// What is wrong with the collections of a store.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -28,37 +31,64 @@ pub fn audit(all: impl IntoIterator<Item = (Bytes, Bytes)>) -> Audit {
             continue;
         };
         let mut bytes = 0;
-        let mut take = |number, expected| {
+        let mut take = |number| {
             let key =
                 [keys::tag(database), vec![INTERNAL], keys::page_name(pages.id, number)].concat();
-            let value = unvisited.remove(&key[..])?;
-            bytes += (key.len() + value.len()) as u64;
-            (checksum(&value) == expected).then_some(value)
+            let value = unvisited.remove(&key[..]);
+            bytes +=
+                value.as_ref().filter(|_| number < DESCRIPTOR).map_or(0, |it| key.len() + it.len());
+            Ok(value)
         };
-        if visit(owner, pages.checksum, &mut take).is_none() || bytes != pages.bytes {
+        let growth = visit(owner, pages, &mut take).ok();
+        if growth.and_then(|it| (bytes as u64).checked_add_signed(it)) != Some(pages.bytes) {
             damaged.push(key);
         }
     }
     Audit { damaged, leaked: unvisited.into_keys().collect() }
 }
 
-/// `None`: the tree is damaged.
+/// Returns the number of bytes by which the journal lets the pages grow.
 fn visit(
     owner: &[u8],
-    checksum: u32,
-    take: &mut dyn FnMut(u64, u32) -> Option<Bytes>,
-) -> Option<()> {
-    let value = take(ROOT, checksum)?;
-    let root = Root::decode(&value).filter(|root| root.owner == owner)?;
-    let mut pages = vec![Page::decode(root.level, root.entries, root.last_number).ok()?.0];
-    while let Some(parent) = pages.pop() {
-        for entry in parent.entries().filter(|_| parent.level > 0) {
-            let Child { number, elements, checksum } = entry.child();
-            let value = take(number, checksum).filter(|_| !parent.is_redundant())?;
-            let entries = keys::page_content(&value)?.strip_prefix(&[parent.level - 1])?;
-            let (page, counted) = Page::decode(parent.level - 1, entries, root.last_number).ok()?;
-            pages.push((counted == elements).then_some(page)?);
+    pages: Pages,
+    take: &mut dyn FnMut(u64) -> Result<Option<Bytes>>,
+) -> Result<i64> {
+    let require = |holds: bool| holds.then_some(()).ok_or(Error::DAMAGED);
+    let (mut slots, mut checksum) = (Slots::default(), pages.checksum);
+    if let Some(descriptor) = take(DESCRIPTOR)? {
+        let (mut journal, mut replay) = (Journal::decode(&descriptor, pages)?, Replay::default());
+        for number in journal.needed_segments() {
+            replay.add(&journal, &take(number)?.ok_or(Error::DAMAGED)?, &mut slots)?;
+        }
+        while let Some(number) = journal.drop_segment() {
+            take(number)?;
+        }
+        checksum = journal.root_checksum;
+    }
+    let (value, footprint) = stored::read(ROOT, checksum, &mut *take)?;
+    let root = Root::decode(&value).filter(|root| root.owner == owner).ok_or(Error::DAMAGED)?;
+    let mut parents = vec![slots.complete(ROOT, stored::parse(Some(root.content))?, footprint)?];
+    parents[0].page.check(root.last_number)?;
+    let (mut growth, mut behind_pages) = (0, 0);
+    while let Some(parent) = parents.pop() {
+        require(!parent.page.is_redundant())?;
+        (growth, behind_pages) =
+            (growth + parent.growth, behind_pages + usize::from(parent.is_behind()));
+        for Child { number, elements, checksum, behind } in parent.page.children() {
+            let (value, footprint) = stored::read(number, checksum, &mut *take)?;
+            let slot =
+                slots.complete(number, stored::parse(keys::page_content(&value))?, footprint)?;
+            let page = &slot.page;
+            require(
+                page.level + 1 == parent.page.level && page.check(root.last_number)? == elements,
+            )?;
+            require(if page.level > 0 {
+                page.behind() == behind
+            } else {
+                slot.is_behind() == (behind != 0)
+            })?;
+            parents.push(slot);
         }
     }
-    Some(())
+    require(behind_pages == slots.len()).map(|()| growth)
 }

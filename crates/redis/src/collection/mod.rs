@@ -8,14 +8,25 @@
 //! A tree has *elements*, each with a key and a value, in the order of their keys. A list has empty keys, and uses only positions. A
 //! sorted set has two elements for each member, and a stream has further elements for its metadata and its consumer groups.
 //!
+//! The leader keeps trees [open](open_trees) between commands. A tree that changes often gets a [journal], and its pages are
+//! [written back](mod@write_back) later (`docs/rfd/0059-open-trees-and-journals.md`).
+//!
 //! Other APIs can write any page. So every page is checked against the checksum in its parent, and no page can cause a panic.
 
 pub(crate) mod audit;
+mod edit;
+mod fetching;
+mod journal;
+mod open_trees;
 mod page;
 mod pager;
+mod slots;
+mod stored;
 #[cfg(test)]
 mod tests;
 mod tree;
+mod versions;
+mod write_back;
 
 use std::ops::Range;
 
@@ -27,11 +38,13 @@ use ringfort_types::ShardTime;
 use crate::db::{Db, Entry};
 use crate::error::{Error, Result};
 use crate::long::Large;
-use page::Page;
-use pager::Pager;
-pub(crate) use pager::{Root, checksum};
-pub(crate) use pager::{fetching_in_any_order, fetching_together};
-use tree::{Inserted, Path, Target, Tree};
+pub(crate) use fetching::{fetching_in_any_order, fetching_together};
+use open_trees::Lease;
+pub use open_trees::{OpenTrees, TreeLoad};
+use page::{Entry as Inserted, Page};
+pub(crate) use stored::{Root, checksum};
+use tree::{Path, Target, Tree};
+pub use write_back::write_back;
 
 /// A key and a value.
 pub(crate) type Element = (Bytes, Bytes);
@@ -81,8 +94,9 @@ impl Collection {
         }
         let (head, entries) = CollectionHead::decode(&entry.stored).ok_or(Error::DAMAGED)?;
         let tree = Tree::new(match head.pages {
-            Some(pages) => Pager::open(db, &name, pages)?,
-            None => Page::decode(0, entries, 0).map(|(page, len)| (Pager::of_root(page), len))?,
+            Some(pages) => Lease::open(db, &name, pages)?,
+            None if entries.is_empty() => return Err(Error::DAMAGED),
+            None => Lease::of_root(Page::parse(0, entries)?),
         });
         let collection = Self { name, kind, due: entry.due, tree, stream_len: head.elements };
         (collection.len() == head.elements).then_some(collection).ok_or(Error::DAMAGED)
@@ -95,11 +109,11 @@ impl Collection {
     }
 
     pub(crate) fn exists(&self) -> bool {
-        self.tree.elements > 0
+        self.tree.elements() > 0
     }
 
     pub(crate) fn elements(&self) -> u64 {
-        self.tree.elements
+        self.tree.elements()
     }
 
     /// The number of stored pages that the changes have removed.
@@ -115,9 +129,9 @@ impl Collection {
     /// The number of fields, members or entries, as clients count them.
     pub(crate) fn len(&self) -> u64 {
         match self.kind {
-            Kind::SortedSet => self.tree.elements / 2,
-            Kind::Stream => self.stream_len.min(self.tree.elements.saturating_sub(1)),
-            _ => self.tree.elements,
+            Kind::SortedSet => self.tree.elements() / 2,
+            Kind::Stream => self.stream_len.min(self.tree.elements().saturating_sub(1)),
+            _ => self.tree.elements(),
         }
     }
 
@@ -138,7 +152,8 @@ impl Collection {
 
     /// The number of elements with a smaller key.
     pub(crate) fn rank(&mut self, db: &mut Db<'_>, key: &[u8]) -> Result<u64> {
-        Ok(self.tree.find(db, Target::Key(key))?.position)
+        let path = self.tree.find(db, Target::Key(key))?;
+        self.tree.position(&path)
     }
 
     /// The elements at these positions, as far as they exist.
@@ -147,7 +162,7 @@ impl Collection {
         db: &mut Db<'_>,
         positions: Range<u64>,
     ) -> Result<Large<Vec<Element>>> {
-        let count = positions.end.min(self.tree.elements).saturating_sub(positions.start);
+        let count = positions.end.min(self.tree.elements()).saturating_sub(positions.start);
         // A vector that grows would copy millions of elements without a pause. A forged page can have any count.
         let count_max = db.program_bytes_max().min(1 << 28) / size_of::<Element>();
         let mut elements =
@@ -200,7 +215,9 @@ impl Collection {
         if keys.size_hint().1.is_some_and(|count| count <= 2) {
             return Ok(());
         }
-        fetching_in_any_order(db, keys, |db, key| self.rank(db, key.as_ref()).map(drop))
+        fetching_in_any_order(db, keys, |db, key| {
+            self.tree.find(db, Target::Key(key.as_ref())).map(drop)
+        })
     }
 
     /// Sets an element, and returns its earlier value.
@@ -292,7 +309,7 @@ impl Collection {
 
     /// Removes the elements at these positions, as far as they exist.
     pub(crate) fn remove_range(&mut self, db: &mut Db<'_>, positions: Range<u64>) -> Result<()> {
-        let (start, mut end) = (positions.start, positions.end.min(self.tree.elements));
+        let (start, mut end) = (positions.start, positions.end.min(self.tree.elements()));
         if self.is_rebuilt_without(db, end.saturating_sub(start)) {
             let mut kept = self.range(db, 0..start)?;
             kept.extend(self.range(db, end..u64::MAX)?);
@@ -306,7 +323,7 @@ impl Collection {
 
     /// Whether a new tree for the other elements is much cheaper than the removal of so many elements.
     pub(crate) fn is_rebuilt_without(&self, db: &Db<'_>, removed: u64) -> bool {
-        removed / REBUILD_RATIO > self.tree.elements.saturating_sub(removed)
+        removed / REBUILD_RATIO > self.tree.elements().saturating_sub(removed)
             && self.tree.pager.stored_bytes() > REBUILD_PAGES_MIN * db.page_bytes() as u64
     }
 
@@ -352,9 +369,12 @@ impl Collection {
     }
 
     /// Stores the collection, also if it counts as unchanged.
-    pub(crate) fn store(self, db: &mut Db<'_>) -> Result<()> {
+    pub(crate) fn store(mut self, db: &mut Db<'_>) -> Result<()> {
         let (exists, elements) = (self.exists(), self.len());
-        let (pages, entries) = self.tree.pager.save(db, &self.name, self.tree.elements)?;
+        let (pages, entries) = self.tree.pager.save(db, &self.name)?;
+        if let Some(pages) = pages {
+            self.tree.pager.keep(db, pages.id);
+        }
         if !exists {
             return db.remove(&self.name).map(drop);
         }

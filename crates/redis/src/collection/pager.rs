@@ -1,366 +1,306 @@
-//! Reads, checks and stores the pages of one tree. A command changes pages in memory, and stores each page once at its end.
-//! Later commands of the round do not check these pages again.
+//! The pages of one open tree, as a command reads and changes them.
 //!
-//! ```text
-//! root page    marker(4)  7f  last number(6)  owner(v,…)  level(1)  entry…
-//! other page   marker(4)  7f  level(1)  entry…
-//! ```
+//! A command changes a page in memory in one of two ways. An [edit](Pager::edit) is small, and goes to the journal. Any other
+//! [change](Pager::change) makes the page *dirty*, and the command stores the page at its end, together with the pages above it.
 
-use std::cell::Cell;
-use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
+mod opening;
+mod saving;
 
-use bytes::{Buf, BufMut};
-use prost::encoding::{encode_varint, encoded_len_varint};
-use ringfort_request::redis::Obstacle;
-use ringfort_request::redis::keys::{self, MARKER, PAGE, Pages};
-use xxhash_rust::xxh3::xxh3_64;
+use ringfort_request::redis::keys::{self, Pages};
 
-use super::page::{Child, Page, read_len};
-use crate::buffer::{Summary, Write};
-use crate::db::{Db, PageId, StoredPage};
+use super::edit::{Edit, write_record};
+use super::fetching::FETCHES_MAX;
+use super::journal::{DESCRIPTOR, Journal, Replay, SEGMENT_BYTES};
+use super::page::{Child, Page};
+use super::slots::{SLOT_BYTES, Slot, Slots, Status};
+use super::stored::{self, Footprint, PREFIX_BYTES, ROOT, checksum};
+use super::versions::{Change, Version, Versions};
+use crate::db::Db;
 use crate::error::{Error, Result};
-use crate::long::{self, Large};
+use crate::guard::TreeGuard;
 
-/// The number of the root page.
-pub(super) const ROOT: u64 = 0;
-/// The most pages that one attempt of a command asks the disk for.
-const FETCHES_MAX: usize = 256;
 /// The estimated time for a search in a page, in nanoseconds, besides that for its bytes.
 const VISIT_WORK: u64 = 100;
-/// The memory of a decoded page, besides its entries.
-const SLOT_BYTES: usize = 256;
+/// A command whose records exceed this size stores its further pages instead.
+const RECORD_BYTES_MAX: usize = 32 << 10;
+/// A command that holds more than this keeps none of the pages that it only passes.
+const SCANNED_BYTES: usize = 64 << 10;
+/// A larger undo log is cleared before the next command. Going back then means opening the tree again.
+const UNDO_BYTES_MAX: usize = 4 << 20;
+/// No journal grows unless the nodes have more than this much room.
+const SPARE_BYTES_MIN: usize = 8 << 20;
 
 #[derive(Debug, Default)]
-struct Slot {
-    page: Page,
-    /// The page's value in the database. It is empty for a new page.
-    stored: StoredPage,
-    is_dirty: bool,
-}
-
-impl Slot {
-    fn new(page: Page, stored: StoredPage) -> Box<Self> {
-        Box::new(Self { page, stored, is_dirty: false })
-    }
-}
-
-/// The pages that a command stores, each with its number.
-type Writes = Vec<(u64, Cell<Write>)>;
-
-#[derive(Debug)]
 pub(super) struct Pager {
-    /// `None`: the tree has no pages in the database.
-    stored: Option<Pages>,
-    /// Numbers are never reused.
-    last_number: u64,
-    /// The pages from this number on are not in the database.
-    first_new: u64,
-    slots: Large<BTreeMap<u64, Box<Slot>>>,
-    /// The memory that has been counted for the pages, besides their values in the database.
-    held_bytes: usize,
-    /// The stored size of the pages that have changed.
-    changed_bytes: usize,
+    /// The name of the key that holds the tree, if the tree has pages.
+    pub(super) owner: Box<[u8]>,
+    pub(super) version: Version,
+    pub(super) slots: Slots,
+    pub(super) versions: Versions,
+    /// Is present while the journal of `version` is being read.
+    pub(super) replay: Option<Replay>,
+    /// Whether the changes of the next command may go to the journal.
+    pub(super) may_journal: bool,
+    /// The elements that commands have changed since the last tick.
+    pub(super) changes: u32,
+    command: Command,
+}
+
+/// What the current command has done.
+#[derive(Debug, Default)]
+struct Command {
+    is_changing: bool,
+    /// Whether changes go to the journal.
+    journals: bool,
+    /// Whether a page that is stored gets a record that voids its edits. Only a mutant lacks this.
+    voids_edits: bool,
+    records: Vec<u8>,
+    /// The numbers of the values to delete.
     freed: Vec<u64>,
-}
-
-/// The content of a root page.
-pub(crate) struct Root<'a> {
-    pub(super) last_number: u64,
-    /// The name of the key that holds the tree.
-    pub(crate) owner: &'a [u8],
-    pub(super) level: u8,
-    pub(super) entries: &'a [u8],
-}
-
-impl<'a> Root<'a> {
-    pub(crate) fn decode(value: &'a [u8]) -> Option<Self> {
-        let mut rest = keys::page_content(value)?;
-        let (last_number, len) = (rest.try_get_uint_le(6).ok()?, read_len(&mut rest)?);
-        let (owner, [level, entries @ ..]) = rest.split_at_checked(len)? else { return None };
-        let root = Self { last_number, owner, level: *level, entries };
-        (len <= keys::NAME_BYTES_MAX).then_some(root)
-    }
+    /// The memory that has been counted for the pages.
+    held_bytes: usize,
+    /// The stored size of the dirty pages.
+    changed_bytes: usize,
 }
 
 impl Pager {
     /// The pager of a tree that has only this page.
-    pub(super) fn of_root(page: Page) -> Self {
-        let slots = Large(BTreeMap::from([(ROOT, Slot::new(page, StoredPage::default()))]));
-        Self {
-            stored: None,
-            last_number: ROOT,
-            first_new: ROOT,
-            slots,
-            held_bytes: 0,
-            changed_bytes: 0,
-            freed: Vec::new(),
-        }
+    pub(super) fn of_root(page: Page) -> Box<Self> {
+        let mut pager = Box::<Self>::default();
+        pager.version.elements = page.elements();
+        pager.slots.swap(ROOT, Some(Box::new(Slot { page, ..Slot::default() })));
+        pager
     }
 
-    /// Reads the root page, and also returns the number of elements.
-    pub(super) fn open(db: &mut Db<'_>, owner: &[u8], pages: Pages) -> Result<(Self, u64)> {
-        let stored = read(db, (pages.id, ROOT), pages.checksum)?;
-        let root =
-            Root::decode(&stored.value).filter(|it| it.owner == owner).ok_or(Error::DAMAGED)?;
-        let last_number = root.last_number;
-        let (page, elements) = decode(&stored, root.level, root.entries, last_number)?;
-        let slots = Large(BTreeMap::from([(ROOT, Slot::new(page, stored))]));
-        let (stored, first_new, freed) = (Some(pages), last_number + 1, Vec::new());
-        Ok((
-            Self { stored, last_number, first_new, slots, held_bytes: 0, changed_bytes: 0, freed },
-            elements,
-        ))
-    }
-
-    /// The size of the pages in the database.
+    /// The size of the pages in the database, with the edits of the journal.
     pub(super) fn stored_bytes(&self) -> u64 {
-        self.stored.map_or(0, |pages| pages.bytes)
+        self.version.pages.map_or(0, |pages| pages.bytes)
     }
 
     pub(super) fn changed_bytes(&self) -> usize {
-        self.changed_bytes
+        self.command.changed_bytes
     }
 
     pub(super) fn freed_pages(&self) -> usize {
-        self.freed.len()
+        self.command.freed.len()
     }
 
     /// Brings a page of this level into memory.
+    #[inline]
     pub(super) fn load(&mut self, db: &mut Db<'_>, child: Child, level: u8) -> Result<&Page> {
-        let slot = match self.slots.entry(child.number) {
-            Entry::Occupied(occupied) => occupied.into_mut(),
-            Entry::Vacant(vacant) => {
-                let id = self.stored.ok_or(Error::DAMAGED)?.id;
-                let stored = read(db, (id, child.number), child.checksum)?;
-                let content = keys::page_content(&stored.value).and_then(<[u8]>::split_first);
-                let (level, entries) = content.ok_or(Error::DAMAGED)?;
-                let (page, elements) = decode(&stored, *level, entries, self.last_number)?;
-                if elements != child.elements {
-                    return Err(Error::DAMAGED);
-                }
-                self.held_bytes += SLOT_BYTES + stored.value.len();
-                db.running.held_bytes += SLOT_BYTES + stored.value.len();
-                vacant.insert(Slot::new(page, stored))
-            }
+        let slot = match self.slots.touch(child.number) {
+            Some(bucket) => self.slots.at(bucket),
+            None => self.read(db, child).map(|()| self.slots.get(child.number))?,
         };
-        db.spend(VISIT_WORK + slot.page.bytes.len() as u64 / 8)?;
-        Some(&slot.page).filter(|page| page.level == level).ok_or(Error::DAMAGED)
+        let page = &slot.filter(|slot| slot.page.level == level).ok_or(Error::DAMAGED)?.page;
+        db.spend(VISIT_WORK + page.bytes().len() as u64 / 8).map(|()| page)
     }
 
-    /// Drops a page from memory, unless the page is the root or has changed.
+    /// Drops a page from memory, if the command has read many pages, and this page can be read again.
     pub(super) fn unload(&mut self, db: &mut Db<'_>, number: u64) {
-        if let Entry::Occupied(slot) = self.slots.entry(number)
-            && number != ROOT
-            && !slot.get().is_dirty
+        if self.command.held_bytes > SCANNED_BYTES.min(db.program_bytes_max() / 4)
+            && self
+                .slots
+                .get(number)
+                .is_some_and(|it| it.is_disposable(number, self.versions.epoch))
+            && let Some(slot) = self.slots.swap(number, None)
         {
-            let len = slot.remove().stored.value.len();
-            db.release_read(len);
-            self.release(db, SLOT_BYTES + len);
+            db.release_read(if db.is_long() { 0 } else { slot.stored.len });
+            self.release(db, SLOT_BYTES + slot.stored.len);
         }
     }
 
     /// Counts the memory of an inserted element.
     pub(super) fn hold(&mut self, db: &mut Db<'_>, bytes: usize) {
-        self.held_bytes += bytes;
+        self.command.held_bytes += bytes;
         db.running.held_bytes += bytes;
-    }
-
-    fn release(&mut self, db: &mut Db<'_>, bytes: usize) {
-        let bytes = bytes.min(self.held_bytes);
-        self.held_bytes -= bytes;
-        db.running.held_bytes = db.running.held_bytes.saturating_sub(bytes);
     }
 
     /// If the first of these pages is on the disk, lets the disk also read the next pages.
     pub(super) fn read_ahead(&self, db: &mut Db<'_>, numbers: impl Iterator<Item = u64>) {
-        let Some(Pages { id, .. }) = self.stored else { return };
+        let Some(Pages { id, .. }) = self.version.pages else { return };
+        let is_read = |slot: &Slot| !matches!(slot.status, Status::Unread(_));
         let mut in_memory = numbers
             .take(FETCHES_MAX)
-            .map(|number| self.slots.contains_key(&number) || db.prefetch_page((id, number)));
+            .map(|it| self.slots.get(it).is_some_and(is_read) || db.prefetch_page((id, it)));
         if in_memory.next() == Some(false) {
             in_memory.for_each(drop);
         }
     }
 
     /// A page that is in memory.
+    #[inline]
     pub(super) fn get(&self, number: u64) -> Result<&Page> {
-        Ok(&self.slots.get(&number).ok_or(Error::DAMAGED)?.page)
+        Ok(&self.slots.get(number).ok_or(Error::DAMAGED)?.page)
     }
 
-    /// A page that is in memory. The caller also has to mark the entries that lead to this page as [changed](Child::CHANGED).
-    pub(super) fn change(&mut self, number: u64) -> Result<&mut Page> {
-        let slot = self.slots.get_mut(&number).ok_or(Error::DAMAGED)?;
-        if !std::mem::replace(&mut slot.is_dirty, true) {
-            self.changed_bytes += slot.stored.value.len();
+    /// Has to precede the changes of a command.
+    #[inline]
+    pub(super) fn begin_change(&mut self, db: &mut Db<'_>) -> Result<()> {
+        let Some(Pages { id, .. }) = self.version.pages.filter(|_| !self.command.is_changing)
+        else {
+            return Ok(());
+        };
+        // A trial must not make the log forget the round that is under way.
+        db.check_write(0)?;
+        self.command.is_changing = true;
+        self.command.voids_edits = db.leader.has(TreeGuard::StoredPagesVoidTheirEdits);
+        self.command.journals = self.may_journal
+            && db.leader.allows_journals
+            && db.leader.spare_bytes > SPARE_BYTES_MIN
+            && db.value_bytes_max() >= SEGMENT_BYTES
+            && !db.is_long();
+        // Every version writes one of these two values, so without them the current version is the applied one.
+        let is_applied = [DESCRIPTOR, ROOT].iter().all(|it| !db.has_written_page((id, *it)));
+        if db.is_long() {
+            self.versions.clear();
+        } else if is_applied || self.versions.bytes() > UNDO_BYTES_MAX {
+            self.versions.clear();
+            self.versions.add(self.version);
         }
-        Ok(&mut slot.page)
+        self.versions.branch();
+        Ok(())
     }
 
-    /// Whether the database has these entries under this number.
+    /// The bit with which the entries above an edited leaf are marked. `None`: the leaf has to be stored instead.
+    #[inline]
+    pub(super) fn journal_bit(&self, leaf: u64) -> Option<u8> {
+        let journals = self.command.journals
+            && self.command.records.len() < RECORD_BYTES_MAX
+            && self.slots.get(leaf).is_some_and(|slot| slot.status != Status::Dirty);
+        journals.then(|| self.version.journal.as_ref().map_or(1, Journal::current_bit))
+    }
+
+    /// Changes a page that is in memory. The edit goes to the journal, unless the page will be stored anyway.
+    #[inline]
+    pub(super) fn edit(&mut self, number: u64, mut edit: Edit) -> Result<()> {
+        let Self { slots, versions, version, command, .. } = self;
+        slots.update(number, |slot| {
+            if slot.status == Status::Dirty {
+                return slot.apply(&mut edit);
+            }
+            write_record(number, Some(&edit), &mut command.records);
+            let growth = slot.growth;
+            slot.apply(&mut edit)?;
+            version.grow(slot.growth - growth);
+            versions.log(Change::Edit(number, edit, slot.is_behind()));
+            (slot.status, slot.edited) = (Status::Behind, versions.epoch);
+            Ok(())
+        })?
+    }
+
+    /// Makes a page that is in memory dirty. The caller also has to mark the entries that lead to this page as [changed](Child::CHANGED).
+    pub(super) fn change(&mut self, number: u64) -> Result<&mut Page> {
+        let Self { slots, versions, version, command, .. } = self;
+        slots.update(number, |slot| {
+            if slot.status == Status::Dirty {
+                return;
+            }
+            let is_needed = !versions.is_empty() && (slot.is_behind() || number == ROOT);
+            versions.log(Change::Slot(number, is_needed.then(|| Box::new(slot.clone()))));
+            if slot.is_behind() && command.voids_edits {
+                write_record(number, None, &mut command.records);
+            }
+            // The write of the page will count its growth again.
+            version.grow(-std::mem::take(&mut slot.growth));
+            command.changed_bytes += slot.stored.len;
+            slot.status = Status::Dirty;
+        })?;
+        Ok(&mut slots.dirty(number).ok_or(Error::DAMAGED)?.page)
+    }
+
+    /// Whether the database probably has these entries under this number.
     pub(super) fn has_stored(&self, number: u64, page: &Page) -> bool {
-        let content =
-            self.slots.get(&number).and_then(|slot| keys::page_content(&slot.stored.value));
-        content.and_then(|content| content.get(1..)) == Some(&page.bytes)
+        self.slots.get(number).is_some_and(|Slot { stored, .. }| {
+            stored.len == PREFIX_BYTES + 1 + page.bytes().len()
+                && stored.checksum == checksum(&stored::encode(page, None))
+        })
     }
 
     /// Returns the number of the new page.
-    pub(super) fn add(&mut self, page: Page) -> u64 {
-        self.last_number += 1;
-        self.slots
-            .insert(self.last_number, Box::new(Slot { page, is_dirty: true, ..Slot::default() }));
-        self.last_number
+    pub(super) fn add(&mut self, db: &mut Db<'_>, page: Page) -> u64 {
+        self.hold(db, SLOT_BYTES);
+        self.version.last_number += 1;
+        let (number, slot) =
+            (self.version.last_number, Slot { page, status: Status::Dirty, ..Slot::default() });
+        self.slots.swap(number, Some(Box::new(slot)));
+        self.versions.log(Change::Slot(number, None));
+        number
     }
 
-    /// Removes a page, and returns the page if it is in memory.
+    /// Removes a page, and returns the page if it is in memory. An inner page and a page that is behind have to be in memory.
     pub(super) fn free(&mut self, number: u64) -> Option<Page> {
-        let slot = self.slots.remove(&number);
-        if slot.as_ref().is_none_or(|slot| !slot.stored.value.is_empty()) {
-            self.freed.push(number);
-        }
+        let slot = self.change(number).is_ok().then(|| self.slots.swap(number, None)).flatten();
+        let parts = slot.as_ref().map_or(1, |slot| slot.stored.parts);
+        self.command.freed.extend((0..parts).map(|part| stored::part_number(number, part)));
         slot.map(|slot| slot.page)
     }
 
-    /// Stores the changes. A tree of one page has no pages in the database: its entries are returned for the value of its key.
-    pub(super) fn save(
-        mut self,
-        db: &mut Db<'_>,
-        owner: &[u8],
-        elements: u64,
-    ) -> Result<(Option<Pages>, Vec<u8>)> {
-        let only = if self.get(ROOT)?.level == 0 { self.free(ROOT) } else { None };
-        let mut writes = Writes::with_capacity(self.slots.len().min(256));
-        writes.extend(self.freed.drain(..).map(|number| (number, Cell::default())));
-        let new = || Pages { id: db.leader.random.next(), bytes: 0, checksum: 0 };
-        let mut pages = self.stored.unwrap_or_else(new);
-        if only.is_none() {
-            let root = Child { number: ROOT, elements, checksum: Child::CHANGED };
-            pages.checksum = self.encode(root, owner, &mut writes)?;
-        }
-        fetching_in_any_order(db, long::paced(writes), |db, (number, write)| {
-            let is_new = *number >= self.first_new;
-            // A visit is repeated only after this obstacle, so each write is taken once.
-            if !is_new {
-                db.probe_page((pages.id, *number))?;
-            }
-            let [removed, added] = db.write_page((pages.id, *number), write.take(), is_new)?;
-            // The buffer counts the page from now on.
-            self.release(db, usize::try_from(2 * added).unwrap_or_default());
-            pages.bytes = pages.bytes.saturating_add(added).saturating_sub(removed);
-            Ok(())
-        })?;
-        Ok(only.map_or((Some(pages), Vec::new()), |page| (None, page.bytes)))
-    }
-
-    /// Encodes a page and the changed pages below it, and returns the page's checksum.
-    fn encode(
-        &mut self,
-        Child { number, elements, .. }: Child,
-        owner: &[u8],
-        writes: &mut Writes,
-    ) -> Result<u32> {
-        long::pause_if_due();
-        let Slot { mut page, stored, .. } = *self.slots.remove(&number).ok_or(Error::DAMAGED)?;
-        let (mut offset, level) = (0, page.level);
-        while level > 0
-            && !self.slots.is_empty()
-            && let Some(entry) = page.entry(offset)
+    /// Ends a command, and undoes the changes that it has not saved. Returns whether the pager is of use to later commands.
+    pub(super) fn end_command(&mut self) -> bool {
+        if self.command.is_changing
+            && let Some(version) = self.versions.roll_back(&mut self.slots)
         {
-            let child = entry.child();
-            offset = entry.span.end;
-            if child.checksum == Child::CHANGED
-                && self
-                    .slots
-                    .get(&child.number)
-                    .is_some_and(|it| it.is_dirty && it.page.level < level)
-            {
-                let checksum = self.encode(child, b"", writes)?;
-                page.set_child(offset, Child { checksum, ..child });
-            }
+            self.version = version;
         }
-        // With the exact capacity, `Bytes` needs no second allocation.
-        let of_root = usize::from(number == ROOT) * (6 + encoded_len_varint(owner.len() as u64));
-        let mut value =
-            Vec::with_capacity(MARKER.len() + 2 + of_root + owner.len() + page.bytes.len());
-        value.put_slice(MARKER);
-        value.put_u8(PAGE);
-        if number == ROOT {
-            value.put_uint_le(self.last_number, 6);
-            encode_varint(owner.len() as u64, &mut value);
-            value.put_slice(owner);
+        let mut records = std::mem::take(&mut self.command.records);
+        records.clear();
+        records.shrink_to(SEGMENT_BYTES);
+        self.command = Command { records, ..Command::default() };
+        // Only a forged tree leaves a page dirty.
+        (!self.versions.is_empty() || self.replay.is_some()) && self.slots.census().dirty == 0
+    }
+
+    /// The memory of the pager between two commands.
+    pub(super) fn bytes(&self) -> usize {
+        size_of::<Self>()
+            + self.owner.len()
+            + self.command.records.capacity()
+            + self.slots.census().bytes
+            + self.versions.bytes()
+    }
+
+    #[inline(never)]
+    fn read(&mut self, db: &mut Db<'_>, child: Child) -> Result<()> {
+        let (value, stored) = self.read_value(db, child.number, child.checksum)?;
+        let slot = self.slots.complete(
+            child.number,
+            stored::parse(keys::page_content(&value))?,
+            stored,
+        )?;
+        let has_its_edits = slot.page.level > 0 || slot.is_behind() == (child.behind != 0);
+        if slot.page.check(self.version.last_number)? != child.elements || !has_its_edits {
+            return Err(Error::DAMAGED);
         }
-        value.put_u8(level);
-        value.put_slice(&page.bytes);
-        let checksum = checksum(&value);
-        if value != stored.value {
-            let write = stored.replaced_by(value.into(), Summary { checksum, elements });
-            writes.push((number, write.into()));
-        }
-        Ok(checksum)
+        self.slots.swap(child.number, Some(slot));
+        Ok(())
+    }
+
+    fn read_value(
+        &mut self,
+        db: &mut Db<'_>,
+        number: u64,
+        checksum: u32,
+    ) -> Result<(bytes::Bytes, Footprint)> {
+        let id = self.version.pages.ok_or(Error::DAMAGED)?.id;
+        let (value, stored) = stored::read(number, checksum, |it| db.get_page((id, it)))?;
+        // A round limits what a command has read, and a long program limits what it holds.
+        db.release_read(if db.is_long() { value.len() } else { 0 });
+        self.hold(db, SLOT_BYTES + value.len());
+        Ok((value, stored))
+    }
+
+    fn release(&mut self, db: &mut Db<'_>, bytes: usize) {
+        let bytes = bytes.min(self.command.held_bytes);
+        self.command.held_bytes -= bytes;
+        db.running.held_bytes = db.running.held_bytes.saturating_sub(bytes);
     }
 }
 
-/// Visits items, and continues after those that wait for the disk. The disk then reads many pages at once, and not one in each attempt.
-pub(crate) fn fetching_together<T>(
-    items: impl IntoIterator<Item = T>,
-    mut visit: impl FnMut(T) -> Result<()>,
-) -> Result<()> {
-    let mut fetches = 0;
-    for item in items {
-        match visit(item) {
-            Err(Error::Obstacle(Obstacle::Fetch)) if fetches < FETCHES_MAX => fetches += 1,
-            result => result?,
+impl Version {
+    fn grow(&mut self, bytes: i64) {
+        if let Some(pages) = &mut self.pages {
+            pages.bytes = pages.bytes.saturating_add_signed(bytes);
         }
-    }
-    if fetches == 0 { Ok(()) } else { Err(Obstacle::Fetch.into()) }
-}
-
-/// Like [`fetching_together`], but the disk also reads many pages at once for a long program. Such a program has no further attempt, so it
-/// repeats the visits that have missed a page.
-pub(crate) fn fetching_in_any_order<T>(
-    db: &mut Db<'_>,
-    items: impl IntoIterator<Item = T>,
-    mut visit: impl FnMut(&mut Db<'_>, &T) -> Result<()>,
-) -> Result<()> {
-    /// After so many misses of one item, the cache is probably too small for the pages of all waiting items.
-    const MISSES_MAX: u32 = 16;
-    if !db.is_long() {
-        return fetching_together(items, |item| visit(db, &item));
-    }
-    let (mut items, mut waiting) = (items.into_iter().map(|item| (item, 0)).fuse(), Vec::new());
-    loop {
-        for (item, misses) in std::mem::take(&mut waiting).into_iter().chain(&mut items) {
-            db.running.is_probing = misses < MISSES_MAX;
-            let result = visit(db, &item);
-            db.running.is_probing = false;
-            match result {
-                Err(Error::Obstacle(Obstacle::Fetch)) => waiting.push((item, misses + 1)),
-                result => result?,
-            }
-            if waiting.len() == FETCHES_MAX {
-                break;
-            }
-        }
-        // This visit pauses the program while the disk reads.
-        let Some((last, _)) = waiting.pop() else { return Ok(()) };
-        visit(db, &last)?;
-    }
-}
-
-pub(crate) fn checksum(value: &[u8]) -> u32 {
-    (xxh3_64(value) >> 32) as u32
-}
-
-fn read(db: &mut Db<'_>, page: PageId, expected: u32) -> Result<StoredPage> {
-    let stored = db.get_page(page)?;
-    let found = stored.summary.map_or_else(|| checksum(&stored.value), |it| it.checksum);
-    (found == expected).then_some(stored).ok_or(Error::DAMAGED)
-}
-
-/// Like [`Page::decode`], but does not parse a page that this round has written.
-fn decode(stored: &StoredPage, level: u8, entries: &[u8], last_number: u64) -> Result<(Page, u64)> {
-    match stored.summary {
-        Some(summary) => Ok((Page::copy_of(level, entries), summary.elements)),
-        None => Page::decode(level, entries, last_number),
     }
 }

@@ -5,6 +5,8 @@ use ringfort_types::random::Random;
 use super::*;
 use crate::testing::Server;
 
+mod journals;
+
 const NAME: Bytes = Bytes::from_static(b"c");
 
 fn change<T>(
@@ -114,6 +116,7 @@ fn pages_from_different_moments_never_form_a_collection() {
     for (key, stored) in old {
         server.store.keys = new.clone();
         server.store.keys.insert(key, stored);
+        server.leader.trees = OpenTrees::default();
         assert_eq!(
             change(&mut server, Kind::Hash, |db, it| it.range(db, 0..100)),
             Err(Error::DAMAGED)

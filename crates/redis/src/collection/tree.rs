@@ -9,9 +9,13 @@
 use std::ops::Range;
 
 use ringfort_request::redis::Obstacle;
+use smallvec::SmallVec;
 
+use super::edit::Edit;
+use super::fetching::fetching_together;
+use super::open_trees::Lease;
 use super::page::{Child, Entry, Page, Place};
-use super::pager::{Pager, ROOT, fetching_together};
+use super::stored::ROOT;
 use crate::db::Db;
 use crate::error::{Error, Result};
 use crate::program_limits::Mode;
@@ -23,8 +27,7 @@ const READ_AHEAD_BYTES: u64 = 2 << 20;
 
 #[derive(Debug)]
 pub(super) struct Tree {
-    pub(super) pager: Pager,
-    pub(super) elements: u64,
+    pub(super) pager: Lease,
     pub(super) is_changed: bool,
 }
 
@@ -38,36 +41,44 @@ pub(super) enum Target<'a> {
 
 /// The way from the root to an entry, or to the end of a leaf.
 pub(super) struct Path {
-    /// The number of each page above, and the offset of the entry that leads down.
-    above: Vec<(u64, usize)>,
+    /// The number of each page above, and the index of the entry that leads down.
+    above: SmallVec<[(u64, usize); 6]>,
     pub(super) page: u64,
-    offset: usize,
-    /// The number of elements before the entry.
-    pub(super) position: u64,
-}
-
-/// The element that [`Tree::splice`] adds.
-#[derive(Clone, Copy)]
-pub(super) struct Inserted<'a> {
-    pub(super) key: &'a [u8],
-    pub(super) value: &'a [u8],
+    index: usize,
+    /// Whether the page is the first or the last of its level.
+    is_first: bool,
+    is_last: bool,
 }
 
 impl Tree {
-    pub(super) fn new((pager, elements): (Pager, u64)) -> Self {
-        Self { pager, elements, is_changed: false }
+    pub(super) fn new(pager: Lease) -> Self {
+        Self { pager, is_changed: false }
     }
 
     pub(super) fn empty() -> Self {
-        Self::new((Pager::of_root(Page::default()), 0))
+        Self::new(Lease::of_root(Page::default()))
     }
 
+    #[inline]
+    pub(super) fn elements(&self) -> u64 {
+        self.pager.version.elements
+    }
+
+    #[inline]
     pub(super) fn find(&mut self, db: &mut Db<'_>, target: Target<'_>) -> Result<Path> {
         self.descend(db, target, 0)
     }
 
+    #[inline]
     pub(super) fn entry(&self, path: &Path) -> Result<Option<Entry<'_>>> {
-        Ok(self.pager.get(path.page)?.entry(path.offset))
+        Ok(self.pager.get(path.page)?.entry(path.index))
+    }
+
+    /// The number of elements before the end of a path.
+    pub(super) fn position(&self, path: &Path) -> Result<u64> {
+        path.above.iter().chain([&(path.page, path.index)]).try_fold(0_u64, |sum, (page, index)| {
+            Ok(sum.saturating_add(self.pager.get(*page)?.elements_before(*index)))
+        })
     }
 
     /// Removes the entries at the end of a path, as far as they hold at most `removed_max` elements, and inserts an element there.
@@ -77,65 +88,49 @@ impl Tree {
         db: &mut Db<'_>,
         path: &Path,
         removed_max: u64,
-        inserted: Option<Inserted<'_>>,
+        inserted: Option<Entry<'_>>,
     ) -> Result<u64> {
-        let page = self.pager.change(path.page)?;
-        let (mut span, mut removed, mut leaves) = (path.offset..path.offset, 0, Vec::new());
-        for entry in page.entries_from(path.offset) {
-            if removed + page.weight(&entry) > removed_max {
-                break;
+        self.pager.begin_change(db)?;
+        let (page, page_bytes) = (self.pager.get(path.page)?, db.page_bytes());
+        let (mut span, mut removed) = (path.index..path.index, 0);
+        while span.end < page.len() && removed + page.weight(span.end) <= removed_max {
+            (span.end, removed) = (span.end + 1, removed + page.weight(span.end));
+        }
+        let (before, added) = (page.bytes().len(), inserted.map_or(0, Entry::encoded_len));
+        let after = before + added - page.encoded(span.clone()).len();
+        let leaves = if page.level > 0 { span.len() as u64 } else { 0 };
+        db.spend(ELEMENT_WORK * (1 + leaves) + after as u64 / 8)?;
+        // A queue empties its first or last leaf anyway, so such a leaf need not be joined with its sibling.
+        let bytes_min =
+            if after >= before || path.is_first || path.is_last { 1 } else { page_bytes / 4 };
+        let keeps_structure = page.level == 0
+            && span.len() + usize::from(inserted.is_some()) > 0
+            && span.len() <= 1
+            && (bytes_min.max(1)..=page_bytes).contains(&after)
+            && before <= page_bytes
+            && path.page != ROOT;
+        match self.pager.journal_bit(path.page).filter(|_| keeps_structure) {
+            Some(bit) => self.edit(path, (removed > 0, inserted), bit)?,
+            None => {
+                // The page, and later its value, need memory for the element.
+                self.pager.hold(db, 2 * added);
+                self.restructure(db, path, (span, removed), inserted)?;
             }
-            (span.end, removed) = (entry.span.end, removed + page.weight(&entry));
-            leaves.extend((page.level > 0).then(|| entry.child().number));
         }
-        let len_before = page.bytes.len();
-        match inserted {
-            Some(Inserted { key, value }) => drop(page.replace(span, key, value)),
-            None => drop(page.bytes.drain(span)),
-        }
-        let (has_shrunk, page_bytes) = (page.bytes.len() < len_before, db.page_bytes());
-        let is_unbalanced = |page: &Page| {
-            page.bytes.len() > page_bytes || has_shrunk && page.is_nearly_empty(page_bytes)
-        };
-        let mut is_child_unbalanced = is_unbalanced(page);
-        db.spend(ELEMENT_WORK * (1 + leaves.len() as u64) + page.bytes.len() as u64 / 8)?;
-        // A page that grows has about as much unused capacity as content.
-        self.pager.hold(db, inserted.map_or(0, |new| 2 * (2 + new.key.len() + new.value.len())));
-        leaves.into_iter().for_each(|leaf| drop(self.pager.free(leaf)));
-        let place = match path.position {
-            0 => Place::Front,
-            position if position == self.elements => Place::Back,
-            _ => Place::Middle,
-        };
-        let recount = |count: u64| (count + u64::from(inserted.is_some())).saturating_sub(removed);
-        (self.elements, self.is_changed) = (recount(self.elements), true);
-        for &(parent, offset) in path.above.iter().rev() {
-            let mut page = self.pager.change(parent)?;
-            let entry = page.entry(offset).ok_or(Error::DAMAGED)?;
-            let (Child { number, elements, .. }, span) = (entry.child(), entry.span);
-            let child = Child { number, elements: recount(elements), checksum: Child::CHANGED };
-            page.set_child(span.end, child);
-            if child.elements == 0 {
-                page.bytes.drain(span);
-                self.pager.free(number);
-                page = self.pager.change(parent)?;
-            } else if is_child_unbalanced {
-                let offset = if has_shrunk { self.merge(db, parent, offset)? } else { offset };
-                self.split(db, parent, offset, place)?;
-                page = self.pager.change(parent)?;
-            }
-            is_child_unbalanced = is_unbalanced(page);
-        }
-        self.adjust_height(db, place).map(|()| removed)
+        let pager = &mut *self.pager;
+        pager.version.elements = recount(pager.version.elements, removed, inserted);
+        pager.changes = pager.changes.saturating_add(pager.version.pages.is_some().into());
+        self.is_changed = true;
+        Ok(removed)
     }
 
     /// Removes the first elements of a range that lie in one page, and returns their number. Whole leaves are removed unread.
     pub(super) fn remove_some(&mut self, db: &mut Db<'_>, range: Range<u64>) -> Result<u64> {
         let (target, count) = (Target::Position(range.start), range.end - range.start);
         let mut path = self.descend(db, target, u8::from(count > 1))?;
-        let is_whole = |entry: Entry<'_>| entry.child().elements <= count;
-        if self.pager.get(path.page)?.level > 0
-            && !(path.position == range.start && self.entry(&path)?.is_some_and(is_whole))
+        let page = self.pager.get(path.page)?;
+        if page.level > 0
+            && !(page.weight(path.index) <= count && self.position(&path)? == range.start)
         {
             path = self.find(db, target)?;
         }
@@ -149,19 +144,20 @@ impl Tree {
         path: &Path,
         mut is_chosen: impl FnMut(&Entry<'_>) -> Result<bool>,
     ) -> Result<u64> {
-        let page = self.pager.change(path.page)?;
-        let (mut count, mut chosen, mut kept) = (0, Vec::new(), Vec::new());
-        for entry in page.entries_from(path.offset) {
-            let is_chosen = is_chosen(&entry)?;
-            count += u64::from(is_chosen);
-            let part = if is_chosen { &mut chosen } else { &mut kept };
-            part.extend_from_slice(&page.bytes[entry.span]);
+        let page = self.pager.get(path.page)?;
+        let (mut chosen, mut kept) = (Vec::new(), Vec::new());
+        for index in path.index..page.len() {
+            let is_chosen = is_chosen(&page.entry(index).ok_or(Error::DAMAGED)?)?;
+            if is_chosen { &mut chosen } else { &mut kept }.push(index);
         }
         // The chosen elements move to the end of the path, where one splice removes them all.
-        page.bytes.truncate(path.offset);
-        page.bytes.append(&mut chosen);
-        page.bytes.append(&mut kept);
-        self.splice(db, path, count, None)
+        if chosen.last().zip(kept.first()).is_some_and(|(chosen, kept)| kept < chosen) {
+            let mut bytes = page.encoded(0..path.index).to_vec();
+            chosen.iter().chain(&kept).for_each(|it| bytes.extend(page.encoded(*it..it + 1)));
+            self.pager.begin_change(db)?;
+            *self.pager.change(path.page)? = Page::parse(0, &bytes)?;
+        }
+        self.splice(db, path, chosen.len() as u64, None)
     }
 
     /// Visits the elements at some positions, and drops the leaves that it has passed. The pages are read level by level, so that the disk
@@ -172,9 +168,9 @@ impl Tree {
         range: Range<u64>,
         mut visit: impl FnMut(&mut Db<'_>, u64, Entry<'_>) -> Result<()>,
     ) -> Result<()> {
-        let ahead = 1 + READ_AHEAD_BYTES / (1 + self.pager.stored_bytes() / self.elements.max(1));
+        let ahead = 1 + READ_AHEAD_BYTES / (1 + self.pager.stored_bytes() / self.elements().max(1));
         let ahead = usize::try_from(ahead).unwrap_or(usize::MAX);
-        let mut pages = vec![(Child::default(), 0)];
+        let mut pages = SmallVec::<[(Child, u64); 8]>::from_elem((Child::default(), 0), 1);
         for level in (0..=self.pager.get(ROOT)?.level).rev() {
             let current = std::mem::take(&mut pages);
             fetching_together(current.iter().enumerate(), |(index, &(child, start))| {
@@ -184,7 +180,6 @@ impl Tree {
                         current[index..].iter().take(ahead).map(|(it, _)| it.number),
                     );
                 }
-                let mut position = start;
                 let page = match self.pager.load(db, child, level) {
                     // Only a long program keeps the pages that it has read while it waits for the others.
                     Err(Error::Obstacle(Obstacle::Fetch))
@@ -194,16 +189,18 @@ impl Tree {
                     }
                     page => page?,
                 };
-                for entry in page.entries() {
-                    let first = position;
-                    position += page.weight(&entry);
-                    if first >= range.end {
+                let (first, passed) = page.seek_position(range.start.saturating_sub(start));
+                let mut position = start + passed;
+                for index in first..page.len() {
+                    let own = position;
+                    position += page.weight(index);
+                    if own >= range.end {
                         break;
                     } else if position > range.start {
                         db.spend(ELEMENT_WORK)?;
                         match level {
-                            0 => visit(db, first, entry)?,
-                            _ => pages.push((entry.child(), first)),
+                            0 => visit(db, own, page.entry(index).ok_or(Error::DAMAGED)?)?,
+                            _ => pages.push((page.child(index), own)),
                         }
                     }
                 }
@@ -219,78 +216,145 @@ impl Tree {
     }
 
     /// Follows a target down to a level.
-    fn descend(&mut self, db: &mut Db<'_>, target: Target<'_>, last_level: u8) -> Result<Path> {
-        let (mut child, mut level) = (Child::default(), self.pager.get(ROOT)?.level);
-        let above = Vec::with_capacity(level.into());
-        let mut path = Path { above, page: ROOT, offset: 0, position: 0 };
+    #[inline]
+    fn descend(&mut self, db: &mut Db<'_>, mut target: Target<'_>, last_level: u8) -> Result<Path> {
+        let pager = &mut *self.pager;
+        let (mut child, mut level) = (Child::default(), pager.get(ROOT)?.level);
+        let mut path =
+            Path { above: SmallVec::new(), page: ROOT, index: 0, is_first: true, is_last: true };
         loop {
-            let page = self.pager.load(db, child, level)?;
-            let (offset, passed) = match target {
+            let page = pager.load(db, child, level)?;
+            path.page = child.number;
+            path.index = match &mut target {
                 Target::Key(wanted) => page.seek_key(wanted),
-                Target::Position(wanted) => page.seek_position(wanted - path.position),
+                Target::Position(wanted) => {
+                    let (index, passed) = page.seek_position(*wanted);
+                    *wanted -= passed;
+                    index
+                }
             };
-            (path.page, path.offset, path.position) =
-                (child.number, offset, path.position + passed);
             if level <= last_level {
                 return Ok(path);
             }
-            path.above.push((path.page, path.offset));
-            child = page.entry(offset).map_or_default(|entry| entry.child());
-            level -= 1;
+            path.above.push((path.page, path.index));
+            path.is_first &= path.index == 0;
+            path.is_last &= path.index + 1 == page.len();
+            (child, level) = (page.child(path.index), level - 1);
         }
     }
 
-    fn child(&self, parent: u64, offset: usize) -> Result<(Child, Range<usize>)> {
-        let entry = self.pager.get(parent)?.entry(offset).ok_or(Error::DAMAGED)?;
-        Ok((entry.child(), entry.span))
+    /// Changes one element of a leaf through the journal, and marks the path with the bit of the journal's generation.
+    #[inline]
+    fn edit(
+        &mut self,
+        path: &Path,
+        (removes, inserted): (bool, Option<Entry<'_>>),
+        bit: u8,
+    ) -> Result<()> {
+        let (pager, added) = (&mut *self.pager, i8::from(inserted.is_some()) - i8::from(removes));
+        pager.edit(path.page, Edit::of_element(path.index, removes, inserted))?;
+        for &(parent, index) in &path.above {
+            let behind = pager.get(parent)?.child(index).behind;
+            if added != 0 || behind & bit == 0 {
+                pager.edit(parent, Edit::Child { index, added, behind: behind | bit })?;
+            }
+        }
+        Ok(())
     }
 
-    /// Joins a nearly empty child with a sibling. Returns the offset of the entry that now leads to the child's elements.
-    fn merge(&mut self, db: &mut Db<'_>, parent: u64, offset: usize) -> Result<usize> {
-        let page = self.pager.get(self.child(parent, offset)?.0.number)?;
-        let (level, is_redundant) = (page.level, page.is_redundant());
+    /// Replaces the entries in a span, which hold `removed` elements, and balances the tree. All pages of the path become dirty.
+    fn restructure(
+        &mut self,
+        db: &mut Db<'_>,
+        path: &Path,
+        (span, removed): (Range<usize>, u64),
+        inserted: Option<Entry<'_>>,
+    ) -> Result<()> {
+        let leaves =
+            Vec::from_iter(self.pager.get(path.page)?.children().take(span.end).skip(span.start));
+        // The size of a leaf that is behind is known only with its edits.
+        let behind = leaves.iter().filter(|leaf| leaf.behind != 0);
+        fetching_together(behind, |leaf| self.pager.load(db, *leaf, 0).map(drop))?;
+        let page = self.pager.change(path.page)?;
+        let place = match path.index {
+            0 if path.is_first => Place::Front,
+            index if path.is_last && index == page.len() => Place::Back,
+            _ => Place::Middle,
+        };
+        let len_before = page.bytes().len();
+        page.replace(span, inserted);
+        let (has_shrunk, page_bytes) = (page.bytes().len() < len_before, db.page_bytes());
+        let is_unbalanced = |page: &Page| {
+            page.bytes().len() > page_bytes || has_shrunk && page.is_nearly_empty(page_bytes)
+        };
+        let mut is_child_unbalanced = is_unbalanced(page);
+        leaves.into_iter().for_each(|leaf| drop(self.pager.free(leaf.number)));
+        for &(parent, index) in path.above.iter().rev() {
+            let (Child { number, elements, .. }, _) = self.child(parent, index)?;
+            let child = Child::changed(number, recount(elements, removed, inserted));
+            let page = self.pager.change(parent)?;
+            page.set_child(index, child);
+            if child.elements == 0 {
+                page.replace(index..index + 1, None);
+                self.pager.free(number);
+            } else if is_child_unbalanced {
+                let index = if has_shrunk { self.merge(db, parent, index)? } else { index };
+                self.split(db, parent, index, place)?;
+            }
+            is_child_unbalanced = is_unbalanced(self.pager.get(parent)?);
+        }
+        self.adjust_height(db, place)
+    }
+
+    /// A child of an inner page, with its separator.
+    fn child(&self, parent: u64, index: usize) -> Result<(Child, &[u8])> {
+        let page = self.pager.get(parent)?;
+        let entry = page.entry(index).filter(|_| page.level > 0).ok_or(Error::DAMAGED)?;
+        Ok((page.child(index), entry.key))
+    }
+
+    /// Joins a nearly empty child with a sibling. Returns the index of the entry that now leads to the child's elements.
+    fn merge(&mut self, db: &mut Db<'_>, parent: u64, index: usize) -> Result<usize> {
+        let page = self.pager.get(self.child(parent, index)?.0.number)?;
+        let (level, is_redundant, left) =
+            (page.level, page.is_redundant(), index.saturating_sub(1));
         if !page.is_nearly_empty(db.page_bytes()) {
-            return Ok(offset);
+            return Ok(index);
         }
-        let mut pair = self.pager.get(parent)?.entries().skip_while(|it| it.span.end < offset);
-        let (left, right) = pair.next().zip(pair.next()).ok_or(Error::DAMAGED)?;
-        let (first, second, separator) = (left.child(), right.child(), right.key.to_vec());
-        let (left, right) = (left.span, right.span);
-        drop(pair);
-        let first_len = self.pager.load(db, first, level)?.bytes.len();
-        let len = first_len + self.pager.load(db, second, level)?.bytes.len();
+        let (first, second) = (self.child(parent, left)?.0, self.child(parent, left + 1)?.0);
+        let first_len = self.pager.load(db, first, level)?.bytes().len();
+        let len = first_len + self.pager.load(db, second, level)?.bytes().len();
         if !is_redundant && len > db.page_bytes() * 7 / 8 {
-            return Ok(offset);
+            return Ok(index);
         }
+        let separator = self.child(parent, left + 1)?.1.to_vec();
         let next = self.pager.free(second.number).ok_or(Error::DAMAGED)?;
         self.pager.change(first.number)?.append(&separator, next);
         let parent = self.pager.change(parent)?;
-        let elements = first.elements + second.elements;
-        parent.set_child(left.end, Child { elements, checksum: Child::CHANGED, ..first });
-        parent.bytes.drain(right);
-        Ok(left.start)
+        parent.set_child(left, Child::changed(first.number, first.elements + second.elements));
+        parent.replace(left + 1..left + 2, None);
+        Ok(left)
     }
 
     /// Splits a child that has grown too large.
-    fn split(&mut self, db: &Db<'_>, parent: u64, offset: usize, place: Place) -> Result<()> {
-        let entry = self.pager.get(parent)?.entry(offset).ok_or(Error::DAMAGED)?;
-        let number = entry.child().number;
-        if self.pager.get(number)?.bytes.len() <= db.page_bytes() {
+    fn split(&mut self, db: &mut Db<'_>, parent: u64, index: usize, place: Place) -> Result<()> {
+        let (Child { number, .. }, separator) = self.child(parent, index)?;
+        if self.pager.get(number)?.bytes().len() <= db.page_bytes() {
             return Ok(());
         }
-        let (separator, mut span) = (entry.key.to_vec(), entry.span);
+        let (separator, mut span) = (separator.to_vec(), index..index + 1);
         let page = std::mem::take(self.pager.change(number)?);
         let pieces = page.split(separator, db.page_bytes(), place);
         // An unchanged piece keeps its number, so a large element is not written again for a new neighbour.
         let kept = pieces.iter().position(|(_, piece)| self.pager.has_stored(number, piece));
         for (position, (separator, piece)) in pieces.into_iter().enumerate() {
-            let mut child = Child { number, elements: piece.elements(), checksum: Child::CHANGED };
+            let mut child = Child::changed(number, piece.elements());
             match position == kept.unwrap_or(0) {
                 true => *self.pager.change(number)? = piece,
-                false => child.number = self.pager.add(piece),
+                false => child.number = self.pager.add(db, piece),
             }
-            let end = self.pager.change(parent)?.replace(span, &separator, &child.encode());
-            span = end..end;
+            self.pager.change(parent)?.put_child(span.clone(), &separator, child);
+            span = span.start + 1..span.start + 1;
         }
         Ok(())
     }
@@ -299,23 +363,25 @@ impl Tree {
     fn adjust_height(&mut self, db: &mut Db<'_>, place: Place) -> Result<()> {
         loop {
             let root = self.pager.change(ROOT)?;
-            if root.bytes.is_empty() {
+            if root.len() == 0 {
                 root.level = 0;
                 return Ok(());
             } else if root.is_redundant() {
-                let level = root.level - 1;
-                let (child, _) = self.child(ROOT, 0)?;
+                let (child, level) = (root.child(0), root.level - 1);
                 self.pager.load(db, child, level)?;
                 *self.pager.change(ROOT)? = self.pager.free(child.number).ok_or(Error::DAMAGED)?;
-            } else if root.split_offset(db.page_bytes(), place).is_some() {
-                let above = Page { level: root.level + 1, bytes: Vec::new() };
-                let below = std::mem::replace(root, above);
-                let child = Child { number: self.pager.add(below), ..Child::default() };
-                self.pager.change(ROOT)?.replace(0..0, b"", &child.encode());
+            } else if root.split_index(db.page_bytes(), place).is_some() {
+                let below = std::mem::replace(root, Page::empty(root.level + 1));
+                let child = Child::changed(self.pager.add(db, below), 0);
+                self.pager.change(ROOT)?.put_child(0..0, b"", child);
                 self.split(db, ROOT, 0, place)?;
             } else {
                 return Ok(());
             }
         }
     }
+}
+
+fn recount(elements: u64, removed: u64, inserted: Option<Entry<'_>>) -> u64 {
+    (elements + u64::from(inserted.is_some())).saturating_sub(removed)
 }

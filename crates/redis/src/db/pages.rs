@@ -1,70 +1,71 @@
 //! The reads and writes of the pages of collections.
 
 use bytes::Bytes;
-use ringfort_request::redis::{Obstacle, Stored, keys};
-use ringfort_types::Version;
+use ringfort_request::redis::{Obstacle, keys};
 
 use super::{Db, READ_WORK, WRITE_WORK};
 use crate::buffer::{Origin, Summary, Write};
-use crate::error::{Error, Result};
+use crate::error::Result;
 
 /// The id of a tree, and the number of one of its pages.
 pub(crate) type PageId = (u64, u64);
 
-/// A page as the database has it.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct StoredPage {
-    pub(crate) value: Bytes,
-    /// Is present if an earlier command of the round has written the page.
-    pub(crate) summary: Option<Summary>,
-    /// The version in the store, if a change of the page may become a patch.
-    version: Option<Version>,
-}
-
-impl StoredPage {
-    /// The write that replaces this page.
-    pub(crate) fn replaced_by(self, value: Bytes, summary: Summary) -> Write {
-        let base = self.version.map(|version| Stored { version, due: None, value: self.value });
-        Write { value: Some(value), due: None, base, summary: Some(summary) }
-    }
+/// What becomes of a page.
+#[derive(Debug)]
+pub(crate) enum PageWrite {
+    /// The store lacks the page, so the write never waits for the disk.
+    New(Bytes),
+    Changed(Bytes),
+    /// The page is written only if it has another value.
+    PerhapsChanged(Bytes),
+    Removed,
 }
 
 impl Db<'_> {
-    /// Reads a page that has to exist.
-    pub(crate) fn get_page(&mut self, page: PageId) -> Result<StoredPage> {
+    pub(crate) fn get_page(&mut self, page: PageId) -> Result<Option<Bytes>> {
         self.probe_page(page)?;
-        self.select_page(page);
         self.spend(READ_WORK)?;
-        if let Some(slot) = self.buffer.get(&self.key) {
-            let value = slot.value.clone().ok_or(Error::DAMAGED)?;
-            return Ok(StoredPage { value, summary: slot.summary, version: None });
+        match self.written_page(page) {
+            Some(value) => Ok(value),
+            None => Ok(self.read_from_store()?.map(|stored| stored.value)),
         }
-        let Stored { version, value, .. } = self.read_from_store()?.ok_or(Error::DAMAGED)?;
-        // The earlier pages would double the memory of a long program.
-        let version = (self.may_patch(&value) && !self.is_long()).then_some(version);
-        Ok(StoredPage { value, summary: None, version })
     }
 
-    /// Sets or removes a page, and returns its earlier and its new size, each with its key. A page that `is_new` never waits for the disk.
-    pub(crate) fn write_page(
-        &mut self,
-        page: PageId,
-        write: Write,
-        is_new: bool,
-    ) -> Result<[u64; 2]> {
+    /// The state of a page that the round has written or removed.
+    #[expect(clippy::option_option, reason = "a round can have removed the page")]
+    pub(crate) fn written_page(&mut self, page: PageId) -> Option<Option<Bytes>> {
         self.select_page(page);
-        let new = write.value.as_ref().map(Bytes::len);
-        let earlier = match new.filter(|_| is_new) {
-            Some(len) => {
-                self.check_write(len)?;
-                self.spend(WRITE_WORK + 2 * len as u64)?;
-                self.buffer.write(&self.key, write, Origin::default());
-                self.running.adds_pages = true;
-                self.check_size(0).map(|()| None)?
-            }
-            None => self.write_to_buffer(write)?,
+        self.buffer.get(&self.key).map(|slot| slot.value.clone())
+    }
+
+    pub(crate) fn has_written_page(&mut self, page: PageId) -> bool {
+        self.select_page(page);
+        self.buffer.get(&self.key).is_some()
+    }
+
+    /// Sets or removes a page, and returns its earlier and its new size, each with its key.
+    pub(crate) fn write_page(&mut self, page: PageId, write: &PageWrite) -> Result<[u64; 2]> {
+        let (value, compares) = match write {
+            PageWrite::New(value) => return self.add_page(page, value),
+            PageWrite::Changed(value) => (Some(value), false),
+            PageWrite::PerhapsChanged(value) => (Some(value), true),
+            PageWrite::Removed => (None, false),
         };
-        Ok([earlier, new].map(|len| len.map_or(0, |len| (self.key.len() + len) as u64)))
+        self.probe_page(page)?;
+        // The earlier pages would double the memory of a long program.
+        let patches = value.is_some_and(|value| self.may_patch(value)) && !self.is_long();
+        let (mut earlier, mut base) = (self.written_page(page), None);
+        if earlier.is_none() && (patches || compares) {
+            base = self.read_from_store()?;
+            self.release_read(base.as_ref().map_or(0, |base| base.value.len()));
+            earlier = Some(base.as_ref().filter(|_| compares).map(|base| base.value.clone()));
+        }
+        if compares && earlier.flatten().as_ref() == value {
+            return Ok([0; 2]);
+        }
+        let base = base.filter(|_| patches);
+        let earlier = self.write_to_buffer(page_write(value, base))?;
+        Ok(self.sizes([earlier, value.map(Bytes::len)]))
     }
 
     /// Begins to read a page from the disk. Returns whether the page is in memory.
@@ -73,8 +74,26 @@ impl Db<'_> {
         self.prefetch_selected()
     }
 
+    fn add_page(&mut self, page: PageId, value: &Bytes) -> Result<[u64; 2]> {
+        let earlier = match self.has_written_page(page) {
+            true => self.write_to_buffer(page_write(Some(value), None))?,
+            false => {
+                self.check_write(value.len())?;
+                self.spend(WRITE_WORK + 2 * value.len() as u64)?;
+                self.buffer.write(&self.key, page_write(Some(value), None), Origin::default());
+                self.running.adds_pages = true;
+                self.check_size(0).map(|()| None)?
+            }
+        };
+        Ok(self.sizes([earlier, Some(value.len())]))
+    }
+
+    fn sizes(&self, lengths: [Option<usize>; 2]) -> [u64; 2] {
+        lengths.map(|len| len.map_or(0, |len| (self.key.len() + len) as u64))
+    }
+
     /// Meets an obstacle if a long program is probing, and would have to wait for this page.
-    pub(crate) fn probe_page(&mut self, page: PageId) -> Result<()> {
+    fn probe_page(&mut self, page: PageId) -> Result<()> {
         let is_ready = !self.running.is_probing || self.prefetch_page(page);
         if is_ready { Ok(()) } else { Err(Obstacle::Fetch.into()) }
     }
@@ -83,4 +102,9 @@ impl Db<'_> {
         self.select(keys::INTERNAL, b"");
         keys::write_page_name(id, number, |bytes| self.key.extend_from_slice(bytes));
     }
+}
+
+fn page_write(value: Option<&Bytes>, base: Option<ringfort_request::redis::Stored>) -> Write {
+    let summary = Some(Summary { checksum: 0, elements: 0 });
+    Write { value: value.cloned(), due: None, base, summary }
 }

@@ -1,10 +1,12 @@
 //! The stored form of collections.
 
+use std::collections::BTreeSet;
 use std::fmt::Write;
 
 use proptest::prelude::*;
 use ringfort_redis::testing::{Audit, Server};
 use ringfort_request::redis::Effect;
+use ringfort_request::redis::keys::CollectionHead;
 
 use crate::any_pages::use_forged;
 use crate::keys::limit;
@@ -44,7 +46,6 @@ fn with_long_list(len: usize) -> Server {
 fn the_collections_of_the_fixture_are_read_and_written() {
     let mut written = with_long_list(50);
     written.run("HSET h a 1 b 2\nSADD s a b\nZADD z -1.5 a 0 b 2 c inf d");
-    // A series would give the tree another random id.
     for command in ["XADD x 1-1 f v", "XADD x 2-0 f v", "XADD x 3-7 f v g w", "XDEL x 2-0"] {
         written.run(command);
     }
@@ -67,14 +68,42 @@ fn the_consumer_groups_of_the_fixtures_are_read_and_written() {
 }
 
 fn compare_fixture(mut written: Server, fixture: &str, reads: &str) {
-    let found = dump(&written);
-    assert!(found == fixture, "\n{found}");
     let mut read = Server::new(2);
     for (key, value) in fixture.lines().filter_map(|line| line.split_once(' ')) {
         let byte = |at| u8::from_str_radix(&value[at..at + 2], 16).expect("hexadecimal digits");
         put(&mut read, key, (0..value.len()).step_by(2).map(byte).collect());
     }
+    let found = dump(&written);
+    assert!(without_ids(&written) == without_ids(&read), "\n{found}");
     assert_eq!((read.run(reads), read.audit()), (written.run(reads), Audit::default()));
+}
+
+/// The lines of a dump, in which the name of its key replaces the random id of each tree.
+fn without_ids(server: &Server) -> BTreeSet<String> {
+    let mut found = dump(server);
+    for (key, stored) in &server.store.keys {
+        let id = CollectionHead::decode(&stored.value).and_then(|(head, _)| Some(head.pages?.id));
+        for id in id.into_iter().flat_map(|id| [id, id.swap_bytes()]) {
+            found = found.replace(&format!("{id:016x}"), &key.escape_ascii().to_string());
+        }
+    }
+    found.lines().map(String::from).collect()
+}
+
+#[test]
+fn the_journal_and_the_parts_of_the_fixture_are_read_and_written() {
+    let mut written = with_long_list(50);
+    written.leader.allows_journals = true;
+    limit(&mut written, 128, 4096);
+    (0..3).for_each(|number| drop(written.run(&format!("SADD s {number:080}"))));
+    limit(&mut written, 4096, 1 << 20);
+    written.leader.limits.journal_changes_min = 0;
+    (0..5).for_each(|leaf| drop(written.run(&format!("LSET l {leaf}0 new"))));
+    // The write-back begins before this request, which leaves edits in both generations.
+    (0..100).for_each(|_| written.leader.handle_tick(|_| true));
+    written.run("LPOP l\nRPUSH l last");
+    let fixture = include_str!("../../fixtures/journals-level8.txt");
+    compare_fixture(written, fixture, "LRANGE l 0 -1\nSMEMBERS s");
 }
 
 #[test]

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! {redis3}/NAME      the key NAME of database 3
-//! {redis3}~p…        a page of a large collection
+//! {redis3}~p…        a page of a large collection, or a part of its journal
 //! {redis3}~s…        a script
 //!
 //! value   a string that does not begin with the marker
@@ -232,6 +232,13 @@ pub fn page_of(key: &[u8]) -> Option<(u32, u64, bool)> {
     let is_hex = digits.iter().all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f'));
     let (id, number) = digits.split_at_checked(16).filter(|_| is_hex)?;
     Some((database, u64::from_str_radix(str::from_utf8(id).ok()?, 16).ok()?, number.is_empty()))
+}
+
+/// Whether a key belongs to the journal of a collection, or is a later part of a page. Such a key needs feature level 8.
+#[must_use]
+pub fn needs_journals(key: &[u8]) -> bool {
+    // The number of a page has at most 12 digits, and follows the id and the count of its digits.
+    page_of(key).is_some() && split(key).is_some_and(|(_, name)| name.len() > 2 + 16 + 1 + 12)
 }
 
 /// Why the key API must not write this key, or must not store this value under any key. `None`: the write damages no collection.

@@ -114,6 +114,8 @@ pub enum Obstacle {
     Long,
     /// The program would write or has made a random choice, but its request is a trial.
     Write,
+    /// The leader has read a slice of a collection's journal, and continues in the next round.
+    Replay,
     /// The engine has failed, and the replica must stop.
     Failure,
 }

@@ -209,10 +209,18 @@ fn encode_rounds(workers: &[WorkerStats], encoder: &mut DescriptorEncoder<'_>) -
             "Pages of removed Redis collections that this node deleted as their leader",
             sum(|of| of.rounds.swept),
         ),
+        (
+            "keys_written_back",
+            "Keys that this node wrote or deleted as a leader, to move changes from the journals of Redis collections into their pages",
+            sum(|of| of.rounds.written_back),
+        ),
     ] {
         counter(encoder, &format!("ringfort_redis_{name}"), help, value)?;
     }
-    Ok(())
+    let help = "Memory of the pages of Redis collections that this node caches as their leader";
+    gauge(encoder, "ringfort_redis_page_cache_bytes", help, sum(|of| of.rounds.open_tree_bytes))?;
+    let help = "Size of the journals of Redis collections that this node has to write back as their leader";
+    gauge(encoder, "ringfort_redis_journal_bytes", help, sum(|of| of.rounds.journal_bytes))
 }
 
 /// Encodes the metrics of long programs. The programs in `running` hold a database now.

@@ -224,7 +224,7 @@ pub fn mutants() -> Vec<(&'static str, Mutant)> {
         .collect()
 }
 
-const REDIS: [(&str, NodeGuard); 15] = [
+const REDIS: [(&str, NodeGuard); 21] = [
     ("a Redis round overtakes writes", NodeGuard::RoundsWaitForWrites),
     ("a Redis round starves", NodeGuard::RoundsGetTheirTurn),
     ("a Redis round ignores locks", NodeGuard::RoundsWaitForLocks),
@@ -232,6 +232,12 @@ const REDIS: [(&str, NodeGuard); 15] = [
     ("a Redis read is not confirmed", NodeGuard::RedisReadsAreConfirmed),
     ("a Redis expiry is not logged", NodeGuard::RedisExpiryIsLogged),
     ("a Redis page is never swept", NodeGuard::PagesAreSwept),
+    ("an open Redis tree is out of date", NodeGuard::OpenTreesFollowTheirKeys),
+    ("a Redis journal is not checked", NodeGuard::JournalsAreChecked),
+    ("a Redis journal repeats stored edits", NodeGuard::StoredPagesVoidTheirEdits),
+    ("a Redis journal is never swept", NodeGuard::JournalsAreSwept),
+    ("a Redis journal has no bound", NodeGuard::JournalsAreBounded),
+    ("a Redis journal begins during an upgrade", NodeGuard::JournalsNeedTheirLevel),
     ("a Redis wait misses a push", NodeGuard::WaitsLookAtTheirKeys),
     ("a Redis watch misses removals", NodeGuard::WatchSeesRemovals),
     ("a long Redis program is overtaken", NodeGuard::ProgramsWaitForLongOnes),

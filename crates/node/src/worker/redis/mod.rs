@@ -29,6 +29,7 @@ mod sight;
 mod sweep;
 mod turn;
 mod waits;
+mod write_back;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -199,6 +200,9 @@ impl Worker {
 
         let late =
             self.redis.handle_tick(now, &self.config, &self.replicas, &self.disk, is_flushing);
+        let (load, stats) = (self.redis.leader.trees.load(), &mut self.stats.rounds);
+        (stats.open_tree_bytes, stats.journal_bytes) =
+            (load.memory_bytes as u64, load.journal_bytes as u64);
         for waiting in late {
             let result = self.redis.late_result(
                 now,

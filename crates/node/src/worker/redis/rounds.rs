@@ -19,6 +19,7 @@ use super::long::{LongPrograms, owner_of};
 use super::queue::{Pause, Queue, Waiting};
 use super::room::Exemptions;
 use super::waits::Waits;
+use super::write_back;
 use crate::guard::NodeGuard;
 use crate::limits::WorkerLimits;
 use crate::pending::Kind;
@@ -237,6 +238,16 @@ impl Rounds {
             }
             open.replica.has_to_sweep()
         });
+        let led = |database| {
+            let group = write_back::group_of(database, config);
+            Some((group, replicas.replica(group).filter(|it| it.leads())?))
+        };
+        self.leader.handle_tick(|database| led(database).is_some());
+        for (group, replica) in
+            self.leader.trees.due(|_| true).iter().filter_map(|(tree, _)| led(tree.database))
+        {
+            self.queues.entry(group).or_default().sweeps |= replica.may_change_pages();
+        }
         self.short_of_answers.retain(|group, since| {
             let Ok(open) = replicas.get(*group) else { return false };
             if abandoned_answers(&open.replica, now, *since).next().is_some() {

@@ -13,6 +13,7 @@ use ringfort_redis::{
 };
 use ringfort_replica::command::{RememberedAnswer, Round};
 use ringfort_replica::{BlockingReads, MachineError, Orphans, Reading, Recalled, Replica};
+use ringfort_request::redis::keys::TreeId;
 use ringfort_request::redis::{
     Ending, Obstacle, PieceRequest, RedisAnswer, RedisRequest, Store, keys,
 };
@@ -25,6 +26,7 @@ use super::progress::FETCHES_MAX;
 use super::queue::{Pause, Waiting};
 use super::room::{Room, Size};
 use super::sweep::{OWED_PAGES_MAX, sweep};
+use super::write_back::write_back;
 use crate::guard::NodeGuard;
 use crate::worker::WorkerConfig;
 use crate::worker::admission::Limit;
@@ -126,8 +128,12 @@ impl<'a> Runner<'a> {
         Size { bytes: bytes + answers.sum::<usize>(), effects }
     }
 
-    /// Lets the sweeper work, before any request runs. Returns the number of pages that it deletes.
-    pub(super) fn sweep(&mut self, orphans: &mut Orphans) -> usize {
+    /// Lets the sweeper work and writes journals back, before any request runs. Returns the number of effects of each.
+    pub(super) fn sweep(
+        &mut self,
+        orphans: &mut Orphans,
+        due: &[(TreeId, Duration)],
+    ) -> [usize; 2] {
         let blocking_reads = (orphans.fruitless_fetches >= FETCHES_MAX).then_some(SWEEP_READS);
         let reading =
             Reading { is_round: false, blocking_reads, sees_locks: true, sees_removals: true };
@@ -137,8 +143,9 @@ impl<'a> Runner<'a> {
         store.show_expired();
         let pages = sweep(&mut self.programs, (&mut store, self.leader), orphans);
         self.is_sweeper_behind = store.has_missed && orphans.owed_pages() > OWED_PAGES_MAX;
+        let written = write_back(&mut self.programs, (&mut store, self.leader), due);
         self.failure = store.failure;
-        if pages > 0
+        if pages + written > 0
             || blocking_reads.is_some()
             || before != (orphans.count(), orphans.walk.clone())
         {
@@ -146,7 +153,7 @@ impl<'a> Runner<'a> {
         } else if self.engine.reads_begun() > begun {
             orphans.fruitless_fetches += 1;
         }
-        pages
+        [pages, written]
     }
 
     /// Lets the processor load the sessions and the keys of the first requests together.
@@ -506,7 +513,7 @@ impl<'a> Runner<'a> {
             Err(Obstacle::Fetch) => Pause::Fetch,
             Err(Obstacle::Long) => self.begin_long(waiting),
             Err(Obstacle::Lock) => Pause::Lock,
-            Err(Obstacle::Expiry | Obstacle::Write) => Pause::Round,
+            Err(Obstacle::Expiry | Obstacle::Write | Obstacle::Replay) => Pause::Round,
             Err(Obstacle::Room) if waiting.awaits_sweeper => Pause::Tick,
             Err(Obstacle::Room) => {
                 waiting.awaited_quota.map_or(Pause::Room(room.wanted), Pause::Quota)

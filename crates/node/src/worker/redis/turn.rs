@@ -16,6 +16,7 @@ use super::queue::{Pause, Queue, WAIT_MAX, Waiting};
 use super::room::Room;
 use super::rounds::{Proposed, abandoned_answers};
 use super::run::{Ran, Runner};
+use super::write_back;
 use crate::guard::NodeGuard;
 use crate::pending::{Kind, Pending};
 use crate::worker::admission::{Demand, DiskAdmission, Shard, judge};
@@ -222,8 +223,12 @@ impl Turn<'_> {
     ) -> Option<(T, Round<RoundEffects>)> {
         let (group, now) = (self.group, self.now);
         let (open, engine) = self.replicas.with_engine(group).ok()?;
+        let due = match is_round {
+            true => write_back::due(&self.rounds.leader, self.config, (group, &open.replica)),
+            false => Vec::new(),
+        };
         let sweeps = is_round
-            && open.replica.may_sweep()
+            && (open.replica.may_sweep() || !due.is_empty())
             && self.config.guards.has(NodeGuard::PagesAreSwept);
         let mut orphans = sweeps.then(|| std::mem::take(open.replica.orphans()));
         let (replica, rounds) = (&open.replica, &mut *self.rounds);
@@ -240,6 +245,8 @@ impl Turn<'_> {
             rounds.leader.clock_id = Some(rounds.clock_id);
         }
         rounds.leader.allows_trials = allows_trials(replica);
+        rounds.leader.allows_journals = write_back::allows_journals(self.config, replica);
+        rounds.leader.without = write_back::missing_guard(self.config.guards);
         let mut runner = Runner::new(
             (replica, engine),
             (&mut rounds.leader, &mut rounds.long, self.ledger),
@@ -249,7 +256,9 @@ impl Turn<'_> {
         );
         runner.has_log = !self.disk.is_exhausted();
         if let Some(orphans) = &mut orphans {
-            self.stats.swept += runner.sweep(orphans) as u64;
+            let [swept, written] = runner.sweep(orphans, &due);
+            self.stats.swept += swept as u64;
+            self.stats.written_back += written as u64;
             room.exclude(runner.size());
         }
         if let Some(since) = rounds.short_of_answers.get(&group).filter(|_| is_round) {

@@ -108,6 +108,8 @@ fn a_hyperloglog_continues_to_count_in_the_other_server() {
 fn compare(valkey: &Valkey, seed: u64) -> u64 {
     let mut server = Server::new(seed);
     server.leader.page_bytes = if seed.is_multiple_of(2) { 64 } else { 1024 };
+    server.leader.allows_journals = seed.is_multiple_of(4);
+    (server.leader.limits.journal_changes_min, server.leader.limits.generation_bytes) = (1, 512);
     if seed.is_multiple_of(3) {
         crate::long::force(&mut server);
     }

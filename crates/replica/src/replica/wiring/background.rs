@@ -140,13 +140,19 @@ impl Replica {
             && self.state.machine.is_primary()
     }
 
-    /// Whether the sweeper has work and may do it. During a restore, a page may arrive before its key.
+    /// Whether the sweeper has work and may do it.
     #[must_use]
     pub fn may_sweep(&self) -> bool {
+        self.has_to_sweep() && self.may_change_pages()
+    }
+
+    /// Whether the leader may write or delete pages by itself. During a restore, a page may arrive before its key.
+    #[must_use]
+    pub fn may_change_pages(&self) -> bool {
         let closes_redis = |closed: &bytes::Bytes| {
             closed.starts_with(keys::PREFIX) || keys::PREFIX.starts_with(closed)
         };
-        self.has_to_sweep() && !self.state.restoring().is_some_and(closes_redis)
+        self.state.machine.is_primary() && !self.state.restoring().is_some_and(closes_redis)
     }
 
     /// The trees that may be garbage.

@@ -240,6 +240,7 @@ impl Sites {
                 ("long programs: half applied when a process ended", Count::LongInterrupted),
                 ("Redis scripts sent", Count::RedisScripts),
                 ("Redis patches", Count::RedisPatches),
+                ("Redis write-backs", Count::RedisWriteBacks),
                 ("keys evicted", Count::KeysEvicted),
                 ("simulated events", Count::Events),
                 ("trims of the history checked", Count::TrimsByAge),

@@ -10,6 +10,7 @@ mod deliveries;
 mod edits;
 #[cfg(test)]
 mod figure_tests;
+mod journal_scripts;
 mod ledger;
 mod link;
 #[cfg(test)]

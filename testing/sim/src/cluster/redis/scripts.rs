@@ -6,7 +6,7 @@ use ringfort_request::{Condition, Operation};
 
 use super::scene::{SHARDS, Scene, database_in};
 use super::task::{count, delete_range, key, put, txn, write};
-use super::{edits, long, require};
+use super::{edits, journal_scripts, long, require};
 use crate::cluster::mix::{MILLI, SECOND};
 use crate::cluster::report::Violation;
 use crate::cluster::script::TIMEOUT;
@@ -50,23 +50,26 @@ pub(super) fn all()
 -> impl Iterator<Item = (NodeGuard, impl Fn(u64, Option<Mutant>) -> Result<(), Violation>)> {
     let long = long::scripts::SCRIPTS.map(|it| (it, true, Reads::Lease));
     let trials = TRIAL_SCRIPTS.map(|it| (it, true, Reads::Index));
-    SCRIPTS.map(|it| (it, false, Reads::Lease)).into_iter().chain(long).chain(trials).map(
-        |((guard, nodes, script), is_long, reads)| {
-            let play = move |seed, mutant| {
-                let prepare = |run: &mut Run| {
-                    run.options.mutant = mutant;
-                    if reads != run.mix.settings.reads {
-                        run.mix.set_reads(reads);
-                    }
-                };
-                script(&mut match is_long {
-                    true => Scene::long(seed, nodes, prepare),
-                    false => Scene::with(seed, nodes, prepare),
-                })
+    let plain =
+        SCRIPTS.into_iter().chain(journal_scripts::SCRIPTS).map(|it| (it, false, Reads::Lease));
+    plain.chain(long).chain(trials).map(|((guard, nodes, script), is_long, reads)| {
+        let play = move |seed, mutant| {
+            let prepare = |run: &mut Run| {
+                run.options.mutant = mutant;
+                if journal_scripts::SCRIPTS.iter().any(|it| it.0 == guard) {
+                    journal_scripts::prepare(run, guard);
+                }
+                if reads != run.mix.settings.reads {
+                    run.mix.set_reads(reads);
+                }
             };
-            (guard, play)
-        },
-    )
+            script(&mut match is_long {
+                true => Scene::long(seed, nodes, prepare),
+                false => Scene::with(seed, nodes, prepare),
+            })
+        };
+        (guard, play)
+    })
 }
 
 fn increment_after_a_pending_write(scene: &mut Scene) -> Result<(), Violation> {

@@ -42,6 +42,7 @@ fn redis_commands_keep_their_promises_under_faults() {
         Count::RedisEvents,
         Count::RedisScripts,
         Count::RedisPatches,
+        Count::RedisWriteBacks,
         Count::RedisSeries,
         Count::LongFailures,
         Count::LongPieces,

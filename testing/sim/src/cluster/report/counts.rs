@@ -137,6 +137,8 @@ counts! {
     LongInterrupted = "redis_long_interrupted",
     /// Redis values that were logged as patches.
     RedisPatches = "redis_patches",
+    /// Keys that were written or deleted to write the journals of Redis collections back.
+    RedisWriteBacks = "redis_write_backs",
     /// Redis requests that shared a series with other requests.
     RedisSeries = "redis_requests_in_series",
     /// Requests with a Lua script.

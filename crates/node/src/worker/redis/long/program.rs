@@ -31,6 +31,7 @@ use crate::worker::redis::bounds::SMALL_ANSWER_BYTES;
 use crate::worker::redis::event::Event;
 use crate::worker::redis::progress::FETCHES_MAX;
 use crate::worker::redis::room::{Exemptions, Room, Shortage, Staging};
+use crate::worker::redis::write_back::allows_journals;
 use crate::worker::{RoundStats, WorkerConfig};
 
 /// The most steps of one program that are in the log and not applied. Other writes of the shard wait behind these steps.
@@ -268,6 +269,7 @@ impl Program {
         };
         parts.leader.events = parts.replica.proposals().keyspace_events();
         parts.leader.can_flush = parts.replica.proposals().can_flush();
+        parts.leader.allows_journals = allows_journals(parts.config, parts.replica);
         parts.leader.spare_bytes = self.room(parts).spare_bytes();
         Run::new(parts.leader, Arc::clone(&self.request), moment, parts.free_bytes).map_or_else(
             Phase::Failing,

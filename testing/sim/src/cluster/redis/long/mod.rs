@@ -19,7 +19,7 @@ use crate::cluster::report::{Count, Totals};
 /// Separates the random stream from that of the run.
 const STREAM: u64 = 0x6c6f_6e67;
 
-/// Chooses tiny pages and patches, and in three seeds of four also tiny rounds, slices and pieces.
+/// Chooses tiny pages, patches and journals, and in three seeds of four also tiny rounds, slices and pieces.
 pub(in crate::cluster) fn shrink_limits(seed: u64, limits: &mut WorkerLimits) {
     let mut random = Random::new(seed ^ STREAM);
     limits.redis_page_bytes = 64 << (seed % 3);
@@ -34,7 +34,11 @@ pub(in crate::cluster) fn shrink_limits(seed: u64, limits: &mut WorkerLimits) {
             ..ProgramLimits::default()
         };
     }
-    limits.redis_programs.patched_bytes_min = 1;
+    let programs = &mut limits.redis_programs;
+    programs.patched_bytes_min = 1;
+    programs.journal_changes_min = [0, 0, 0, 2][random.index(4)];
+    programs.generation_bytes = 256 << random.below(5);
+    programs.open_bytes = [16 << 10, 128 << 10, 64 << 20][random.index(3)];
 }
 
 impl Run {
@@ -65,6 +69,7 @@ impl Totals {
             self.add(Count::LongFailures, stats.rounds.long_failures);
             self.add(Count::LongPieces, stats.rounds.pieces);
             self.add(Count::RedisPatches, stats.rounds.patches);
+            self.add(Count::RedisWriteBacks, stats.rounds.written_back);
             self.add(Count::RedisSeries, stats.rounds.requests_in_series);
         }
         let is_half_applied = |it: &ProgramRecord| it.phase() == ProgramPhase::Committed;

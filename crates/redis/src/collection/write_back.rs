@@ -1,0 +1,74 @@
+//! Stores the pages that are behind the journal, a few in each step, and then deletes the journal's segments.
+//!
+//! A step stores some leaves with the pages above them, like any command. So the stored keys form the whole collection after every step.
+//! The [bits](Child::behind) in the inner pages lead to the leaves that remain, so any leader can continue.
+
+use ringfort_request::redis::keys::{CollectionHead, TreeId};
+
+use super::fetching::fetching_together;
+use super::open_trees::Lease;
+use super::page::Child;
+use super::pager::Pager;
+use super::stored::ROOT;
+use crate::db::Db;
+use crate::error::{Error, Result};
+
+/// Runs one step for a tree that [is due](crate::OpenTrees::due). The step stores at most `leaves` leaves, or deletes as many segments.
+///
+/// # Errors
+/// The step has met an obstacle. Or the tree is damaged, which its commands report too; that tree is no longer due.
+pub fn write_back(db: &mut Db<'_>, id: u64, leaves: usize) -> Result<()> {
+    let tree = TreeId { database: db.number(), id };
+    let result = step(db, tree, leaves);
+    if matches!(result, Err(Error::Failed(_) | Error::Limit(_))) {
+        db.leader.trees.give_up(tree);
+    }
+    result
+}
+
+fn step(db: &mut Db<'_>, tree: TreeId, mut leaves: usize) -> Result<()> {
+    let Some(owner) = db.leader.trees.owner(tree) else { return Ok(()) };
+    let entry = db.get(&owner);
+    let head = db.unless_guessed(entry)?.and_then(|it| CollectionHead::decode(&it.stored)?.0.pages);
+    let Some(pages) = head.filter(|pages| pages.id == tree.id) else {
+        db.leader.trees.close(tree);
+        return Ok(());
+    };
+    let mut pager = Lease::open(db, &owner, pages)?;
+    let Some(mut journal) = pager.version.journal.filter(|it| !it.is_empty()) else {
+        return Ok(());
+    };
+    pager.begin_change(db)?;
+    journal.rotate();
+    let (root, bit, mut segments) = (pager.get(ROOT)?, journal.earlier_bit(), Vec::new());
+    if root.behind() & bit == 0 {
+        segments.extend(std::iter::from_fn(|| journal.drop_segment()).take(leaves));
+    } else {
+        make_dirty(&mut pager, db, ROOT, (bit, &mut leaves))?;
+    }
+    pager.version.journal = Some(journal);
+    pager.save_quietly(db, &segments, pages)
+}
+
+/// Makes a page dirty, and below it the first `leaves` leaves that have this bit.
+fn make_dirty(
+    pager: &mut Pager,
+    db: &mut Db<'_>,
+    number: u64,
+    (bit, leaves): (u8, &mut usize),
+) -> Result<()> {
+    let page = pager.change(number)?;
+    let Some(level) = page.level.checked_sub(1) else { return Ok(()) };
+    let behind = Vec::from_iter(page.children().enumerate().filter(|(_, it)| it.behind & bit != 0));
+    fetching_together(behind, |(index, child)| {
+        if *leaves == 0 {
+            return Ok(());
+        }
+        // A page that waits for the disk counts too, so that the disk reads no more than the step needs.
+        let loaded = pager.load(db, child, level).map(drop);
+        *leaves -= usize::from(level == 0 || loaded.is_err());
+        loaded?;
+        pager.change(number)?.set_child(index, Child::changed(child.number, child.elements));
+        make_dirty(pager, db, child.number, (bit, leaves))
+    })
+}

@@ -2,6 +2,7 @@
 //!
 //! The entry is encoded directly from the [finished buffer](RoundEffects), whose memory the worker then keeps for its next round.
 
+mod edits;
 mod effects;
 #[cfg(test)]
 mod tests;
@@ -12,6 +13,7 @@ use bytes::Bytes;
 use ringfort_request::redis::{Effect, Events, Stored};
 use ringfort_types::ShardTime;
 
+pub(crate) use self::edits::Edits;
 pub use self::effects::RoundEffects;
 use crate::key_map::{KeyMap, Place, Search};
 use crate::long;
@@ -20,6 +22,9 @@ use crate::long;
 const EFFECT_BYTES: usize = 256;
 /// The memory that a worker keeps for its next round. That is enough for about 2,000 keys, and a larger buffer is freed.
 const KEPT_BYTES_MAX: usize = 512 << 10;
+/// So many bytes that a round's patches leave in place do not count towards its size. A replica that is writing a snapshot or has just
+/// flushed its tables may have to copy them all.
+const IN_PLACE_BYTES_MAX: usize = 64 << 20;
 
 /// What the parent of a page records about the page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,8 +47,9 @@ pub(crate) struct Write {
 /// The last state of a key in a round.
 #[derive(Clone, Debug)]
 pub(crate) struct Slot {
-    /// `None`: the key is removed.
+    /// `None`: the key is removed. Of a string with [edits](Self::edits), this is only their base.
     pub(crate) value: Option<Bytes>,
+    edited: Option<Box<Edited>>,
     pub(crate) due: Option<ShardTime>,
     /// The length of the value in the store.
     pub(crate) stored_len: Option<usize>,
@@ -53,6 +59,31 @@ pub(crate) struct Slot {
     base: Option<usize>,
     /// The number of the command that wrote the slot.
     command: u64,
+}
+
+#[derive(Clone, Debug)]
+struct Edited {
+    edits: Edits,
+    /// The bytes of the stored value that count neither as written nor as replaced.
+    in_place_bytes: usize,
+}
+
+impl Slot {
+    #[inline]
+    pub(crate) fn edits(&self) -> Option<&Edits> {
+        self.edited.as_ref().map(|it| &it.edits)
+    }
+
+    /// The length of the value with its edits. `None`: the key is removed.
+    #[inline]
+    pub(crate) fn value_len(&self) -> Option<usize> {
+        self.value.as_ref().map(|value| self.edits().map_or(value.len(), |edits| edits.len))
+    }
+}
+
+/// Whether two values are the same memory.
+fn is_same(one: &[u8], other: &[u8]) -> bool {
+    std::ptr::eq(one, other)
 }
 
 /// What the store has for a key. Each write of the key passes this on.
@@ -86,9 +117,32 @@ pub(crate) struct Totals {
     pub(crate) effects: usize,
     /// The size of the stored pages that will probably be patched.
     pub(crate) patched_bytes: usize,
-    /// The number of bases, and the memory that they do not share with slots.
+    /// The part of the edited strings that `bytes` and `replaced` do not include.
+    in_place_bytes: usize,
+    /// The number of bases, and the memory that they and the edits need besides the values of the slots.
     bases: usize,
     base_bytes: usize,
+}
+
+impl Totals {
+    fn add(&mut self, Edited { edits, in_place_bytes }: &Edited, base: &[u8]) {
+        self.bytes = self.bytes + (edits.len - base.len()) - in_place_bytes;
+        self.replaced -= in_place_bytes;
+        self.in_place_bytes += in_place_bytes;
+        self.base_bytes += edits.covered_bytes;
+    }
+
+    /// Takes back a slot that another write of its key replaces.
+    #[inline]
+    fn remove(&mut self, slot: &Slot) {
+        if let Some(Edited { edits, in_place_bytes }) = slot.edited.as_deref() {
+            self.bytes += in_place_bytes;
+            self.replaced += in_place_bytes;
+            self.in_place_bytes -= in_place_bytes;
+            self.base_bytes -= edits.covered_bytes;
+        }
+        self.bytes -= slot.value_len().unwrap_or(0);
+    }
 }
 
 /// The state to which a buffer can return.
@@ -216,13 +270,12 @@ impl Buffer {
             self.bases.push(Some(base));
             self.totals.bases += 1;
         }
-        let len = |value: &Option<Bytes>| value.as_ref().map_or(0, Bytes::len);
-        self.totals.bytes += len(&value);
+        self.totals.bytes += value.as_ref().map_or(0, Bytes::len);
         let (command, Origin { stored_len, base }) = (self.command.command, origin);
-        let slot = Slot { value, due, stored_len, summary, base, command };
+        let slot = Slot { value, edited: None, due, stored_len, summary, base, command };
         let (place, earlier) = self.slots.insert(search, key, slot);
         match &earlier {
-            Some(earlier) => self.totals.bytes -= len(&earlier.value),
+            Some(earlier) => self.totals.remove(earlier),
             None => {
                 self.totals.bytes += key.len();
                 self.totals.key_bytes += key.len();
@@ -233,6 +286,21 @@ impl Buffer {
         if earlier.as_ref().is_none_or(|earlier| earlier.command < command) {
             self.earlier.push((place, earlier));
         }
+    }
+
+    /// Gives edits to the value that has just been written. `is_in_place` says whether the store would apply them without a copy.
+    pub(crate) fn edit(&mut self, key: &[u8], edits: Edits, is_in_place: bool) {
+        let Some(Slot { value: Some(value), edited, base, stored_len, .. }) =
+            self.slots.get_mut(key)
+        else {
+            unreachable!("the key has been written")
+        };
+        let stored = base.and_then(|position| self.bases[position].as_ref());
+        let is_exempt = is_in_place
+            && stored.is_some_and(|it| is_same(&it.value, value) && stored_len.is_some())
+            && self.totals.in_place_bytes + value.len() <= IN_PLACE_BYTES_MAX;
+        let in_place_bytes = if is_exempt { value.len() - edits.covered_bytes } else { 0 };
+        self.totals.add(edited.insert(Box::new(Edited { edits, in_place_bytes })), value);
     }
 
     pub(crate) fn publish(&mut self, channel: Bytes, message: Bytes) {

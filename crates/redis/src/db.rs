@@ -7,6 +7,7 @@ mod access;
 mod entry;
 mod limits;
 mod pages;
+mod view;
 mod warming;
 mod watch;
 
@@ -23,6 +24,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 pub use self::entry::Entry;
 pub(crate) use self::pages::PageWrite;
+pub(crate) use self::view::View;
 pub(crate) use self::warming::WARMED_NAMES_MAX;
 pub use self::warming::warm_requests;
 use crate::Leader;
@@ -130,11 +132,7 @@ impl Db<'_> {
 
     /// Sets a key. The caller needs the permission to write it.
     pub fn put(&mut self, name: &[u8], entry: Entry) -> Result<()> {
-        self.select_name(name, true)?;
-        match self.write(Some(entry))? {
-            Some(_) => Ok(()),
-            None => self.notify(Events::NEW, "new", name),
-        }
+        self.put_edited(name, entry, None)
     }
 
     /// Removes a key, and publishes the event `del` if the key existed. Returns whether it existed.

@@ -70,6 +70,13 @@ impl<V> KeyMap<V> {
         if self.entries.is_empty() { self.tree.get(key) } else { self.search(key, None).1 }
     }
 
+    pub(crate) fn get_mut(&mut self, key: &[u8]) -> Option<&mut V> {
+        match self.seed {
+            Some(seed) => self.value_mut(self.find(key, seed).position.ok()?),
+            None => self.tree.get_mut(key),
+        }
+    }
+
     /// Looks a key up. `earlier` is a search for the same key since the map was cleared.
     #[inline]
     pub(crate) fn search(&self, key: &[u8], earlier: Option<Search>) -> (Search, Option<&V>) {
@@ -112,6 +119,11 @@ impl<V> KeyMap<V> {
             Place::Position(at) => self.at_position(*at),
             Place::Key(key) => Some((key, self.tree.get(&key[..])?)),
         }
+    }
+
+    /// The value at a position of a map that hashes.
+    pub(crate) fn value_mut(&mut self, position: usize) -> Option<&mut V> {
+        self.entries[position].value.as_mut()
     }
 
     /// The number of positions in a map that hashes.

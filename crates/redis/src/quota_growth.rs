@@ -32,7 +32,10 @@ pub(crate) fn of_program(db: &mut Db<'_>) -> Result<Vec<QuotaGrowth>> {
         if !keys::is_name(key) {
             continue;
         }
-        let usage = |slot: &Slot| slot.value.as_ref().map_or(0, |value| usage_of(key, value));
+        let usage = |slot: &Slot| match slot.edits() {
+            Some(edits) => plain_usage(key.len(), edits.len),
+            None => slot.value.as_ref().map_or(0, |value| usage_of(key, value)),
+        };
         let old = match (earlier, slot.stored_len) {
             (Some(earlier), _) => usage(earlier),
             (None, Some(len)) if keys::may_have_pages(key, len) => {

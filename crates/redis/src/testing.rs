@@ -28,6 +28,8 @@ pub struct MemoryStore {
     /// The messages that were published, each with its channel.
     pub messages: Vec<(Bytes, Bytes)>,
     pub time: ShardTime,
+    /// The answer of [`Store::has_copied`].
+    pub copies_values: bool,
     revision: u64,
     /// The revision of the last effect on each key.
     touched: BTreeMap<Bytes, Version>,
@@ -66,6 +68,10 @@ impl MemoryStore {
 impl Store for MemoryStore {
     fn get(&mut self, key: &[u8]) -> Result<Option<Stored>, Obstacle> {
         Ok(self.keys.get(key).filter(|stored| self.is_alive(stored)).cloned())
+    }
+
+    fn has_copied(&self) -> bool {
+        self.copies_values
     }
 
     fn replaces(&mut self, key: &[u8]) -> Result<Option<usize>, Obstacle> {

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use ringfort_engine::{Range, ScanControl, StorageEngine, Value};
+use ringfort_engine::{PATCHED_BYTES_MIN, Range, ScanControl, StorageEngine, Value};
 use ringfort_request::redis::{EffectRef, Effects};
 use ringfort_request::{Change, ChangeKind, MirrorAction, MirrorShard, MirrorStep, Operation};
 use ringfort_types::{Entry, GroupId, Key, NamespaceId, ShardTime};
@@ -174,6 +174,10 @@ impl<'a> Fetcher<'a> {
             let key = || round.effects.slice(effect.key());
             match effect {
                 EffectRef::Put { .. } | EffectRef::Delete { .. } => self.key(group, key(), false),
+                // The value is in memory, and will probably not be rewritten.
+                EffectRef::Patch { key, patch, .. }
+                    if patch.len >= PATCHED_BYTES_MIN
+                        && self.engine.spare_bytes(group, key).is_some() => {}
                 EffectRef::Patch { patch, .. } => {
                     self.rewritten_bytes += patch.len;
                     self.key(group, key(), true);

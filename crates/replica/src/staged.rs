@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use hashbrown::HashTable;
 use ringfort_engine::{
-    EngineError, PackedOperation, StorageEngine, Value, ValueHead, WriteOperations,
+    BodyPatch, EngineError, PackedOperation, StorageEngine, Value, ValueHead, WriteOperations,
 };
 use ringfort_types::GroupId;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -80,7 +80,7 @@ impl StagedWrites {
         self.operations.is_empty()
     }
 
-    /// The keys that are set or removed.
+    /// The keys that are set, patched or removed.
     pub(crate) fn keys(&self) -> impl Iterator<Item = &[u8]> {
         (0..self.operations.len()).map(|position| self.operations.key(position))
     }
@@ -113,6 +113,23 @@ impl StagedWrites {
         }
     }
 
+    /// Changes the value that the engine has for a key. The key must not be [replaced](Self::replaces), and its value must not shrink.
+    pub(crate) fn patch(&mut self, key: &[u8], head: &[u8], mut patch: BodyPatch) {
+        assert!(!self.has_savepoint(), "a patch cannot be undone");
+        let position = self.find(key);
+        if let Some(mut earlier) = position.and_then(|it| self.operations.take_patch(it)) {
+            earlier.splices.append(&mut patch.splices);
+            patch = BodyPatch { len: patch.len, ..earlier };
+        }
+        self.stage(key, Some([head, &[]].map(Value::Borrowed)));
+        self.operations.set_patch(position.unwrap_or(self.operations.len() - 1), patch);
+    }
+
+    /// Whether a key is set to a whole value, or removed.
+    pub(crate) fn replaces(&self, key: &[u8]) -> bool {
+        self.find(key).is_some_and(|position| self.operations.patch(position).is_none())
+    }
+
     /// The value of a key, including staged changes.
     #[inline]
     pub(crate) fn get<'a>(
@@ -122,6 +139,10 @@ impl StagedWrites {
         key: &[u8],
     ) -> Result<Option<StoredValue<'a>>, EngineError> {
         Ok(match self.find(key) {
+            Some(position) if let Some((head, patch)) = self.operations.patch(position) => {
+                let body = patch.apply(engine.get(group, key)?.as_deref().unwrap_or_default());
+                Some(StoredValue::Staged(Value::Borrowed(head), Value::Shared(body.into())))
+            }
             Some(position) => {
                 self.operations.value(position).map(|[head, body]| StoredValue::Staged(head, body))
             }
@@ -140,6 +161,9 @@ impl StagedWrites {
         let of_parts =
             |[head, body]: [Value<'_>; 2]| (ValueHead::of(&head), head.len() + body.len());
         Ok(match self.find(key) {
+            Some(position) if let Some((head, patch)) = self.operations.patch(position) => {
+                Some((ValueHead::of(head), head.len() + patch.len))
+            }
             Some(position) => self.operations.value(position).map(of_parts),
             None => engine.head(group, key)?.map(|head| (head, head.value_len())),
         })

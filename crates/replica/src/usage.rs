@@ -114,18 +114,18 @@ impl Usage {
         self.counters.is_empty()
     }
 
-    /// Counts the change of a key. `old` is as for [`Tally::of_key`].
+    /// Counts the change of a key. The values are as for [`Tally::of_key`].
     #[inline]
     pub(crate) fn note_key(
         &mut self,
         data_key: &[u8],
         old: Option<(usize, &[u8])>,
-        new: Option<&[u8]>,
+        new: Option<(usize, &[u8])>,
     ) {
         if !self.is_empty() {
             let key = &data_key[DATA_PREFIX_BYTES..];
             let tally = |value: Option<_>| value.map_or_default(|it| Tally::of_key(key, it));
-            self.note(key, data_key, tally(old), tally(new.map(|new| (new.len(), new))));
+            self.note(key, data_key, tally(old), tally(new));
         }
     }
 

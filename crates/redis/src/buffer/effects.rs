@@ -1,8 +1,9 @@
 //! Turns the writes of a buffer into effects: the last state of each key, and then the messages in their order.
 
-use ringfort_request::redis::{Effect, EffectRef, Effects, Patch, keys};
+use bytes::Bytes;
+use ringfort_request::redis::{Effect, EffectRef, Effects, Patch, Stored, keys};
 
-use super::{Buffer, Slot};
+use super::{Buffer, Slot, is_same};
 
 /// The effects of a finished round. They stay in the round's buffer, from which they are encoded.
 ///
@@ -26,9 +27,11 @@ impl RoundEffects {
             if slot.has_effect(key) {
                 if keys::is_name(key) { &mut order } else { &mut internal }.push(position);
             }
-            if let Some((position, value)) = slot.base.zip(slot.value.as_ref()) {
-                let base = buffer.bases[position].take();
-                patches[position] = base.and_then(|base| Patch::between(&base, value));
+            if (slot.base.is_some() || slot.edited.is_some())
+                && let Some(slot) = buffer.slots.value_mut(position)
+                && let Some((position, patch)) = slot.finish(&mut buffer.bases)
+            {
+                patches[position] = Some(patch);
             }
         }
         order.append(&mut internal);
@@ -69,12 +72,11 @@ impl Buffer {
     pub(crate) fn into_effects(self) -> impl Iterator<Item = Effect> {
         let mut bases = self.bases;
         let with_effect = self.slots.into_tree().into_iter().filter(|(key, it)| it.has_effect(key));
-        let effects = with_effect.map(move |(key, Slot { value, due, base, .. })| {
-            let Some(value) = value else { return Effect::Delete { key } };
-            let base = base.and_then(|position| bases[position].take());
-            match base.and_then(|base| Patch::between(&base, &value)) {
-                Some(patch) => Effect::Patch { key, patch, due },
-                None => Effect::Put { key, value, due },
+        let effects = with_effect.map(move |(key, mut slot)| {
+            match (slot.finish(&mut bases), slot.value, slot.due) {
+                (Some((_, patch)), _, due) => Effect::Patch { key, patch, due },
+                (None, Some(value), due) => Effect::Put { key, value, due },
+                (None, None, _) => Effect::Delete { key },
             }
         });
         effects.chain(self.messages)
@@ -82,6 +84,24 @@ impl Buffer {
 }
 
 impl Slot {
+    /// Returns the slot's patch with the position of its base, or else leaves the whole value in the slot.
+    fn finish(&mut self, bases: &mut [Option<Stored>]) -> Option<(usize, Patch)> {
+        let value = self.value.as_mut()?;
+        let base = self.base.and_then(|position| Some((position, bases[position].take()?)));
+        if let Some(edits) = self.edited.take().map(|it| it.edits) {
+            if let Some((position, stored)) = base.as_ref().filter(|it| is_same(&it.1.value, value))
+            {
+                let (len, splices) = (edits.len, edits.splices(value));
+                // The engine could not change a value in place that is still shared.
+                *value = Bytes::new();
+                return Some((*position, Patch { version: stored.version, len, tail: 0, splices }));
+            }
+            *value = edits.read(value, 0..edits.len);
+        }
+        let (position, stored) = base?;
+        Some((position, Patch::between(&stored, value)?))
+    }
+
     /// `WATCH` notices a key that has come and gone, but clients cannot watch a page.
     #[inline]
     fn has_effect(&self, key: &[u8]) -> bool {

@@ -8,29 +8,31 @@ use ringfort_request::redis::keys::Kind;
 
 use super::arguments::{Indexes, lowered};
 use super::strings::read;
-use crate::db::{Db, Entry};
+use crate::db::{Db, Entry, View};
 use crate::error::{Error, Result};
 use crate::number::integer;
 use crate::reply::Reply;
 
 /// A long program can pause after so many bytes.
 const CHUNK_BYTES: usize = 32 << 10;
+/// A search, which may end at once, reads at most so many bytes ahead.
+const SEARCHED_BYTES: usize = 512;
 
 pub(super) fn bitcount(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
     let (first, last) = (index(arguments.get(1), 0)?, index(arguments.get(2), -1)?);
     let unit = parse_unit(arguments.get(3..))?;
-    let value = read(db, &arguments[0])?.0.unwrap_or_default();
+    let value = db.view_string(&arguments[0])?.unwrap_or_default();
     let Range { start, end } = positions(&value, Indexes { first, last }, unit);
     if start >= end || first < 0 && first > last {
         return Ok(Reply::Integer(0));
     }
     let mut whole = 0;
-    for chunk in value[start / 8..end / 8].chunks(CHUNK_BYTES) {
+    for offset in (start / 8..end / 8).step_by(CHUNK_BYTES) {
+        let chunk = value.read(offset..(offset + CHUNK_BYTES).min(end / 8));
         db.spend(chunk.len() as u64)?;
         whole += chunk.iter().map(|byte| byte.count_ones()).sum::<u32>();
     }
-    let leading =
-        |at: usize| value.get(at / 8).map_or(0, |it| (it & !(0xff >> (at % 8))).count_ones());
+    let leading = |at: usize| (byte_of(&value, at) & !(0xff >> (at % 8))).count_ones();
     Ok(Reply::count(whole + leading(end) - leading(start)))
 }
 
@@ -44,19 +46,19 @@ pub(super) fn bitpos(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
     };
     let (first, unit) = (index(arguments.get(2), 0)?, parse_unit(arguments.get(4..))?);
     let last = index(arguments.get(3), -1)?;
-    let (Some(value), _) = read(db, &arguments[0])? else {
+    let Some(value) = db.view_string(&arguments[0])? else {
         return Ok(Reply::Integer(if skipped == 0 { -1 } else { 0 }));
     };
     let Range { start, end } = positions(&value, Indexes { first, last }, unit);
     let mut at = start;
     while at < end {
-        if (value[at / 8] ^ skipped) & 0x80 >> (at % 8) != 0 {
+        if (byte_of(&value, at) ^ skipped) & 0x80 >> (at % 8) != 0 {
             return Ok(Reply::count(at));
         }
         at += 1;
         if at.is_multiple_of(8) {
-            let chunk = value[at / 8..end / 8].iter().take(CHUNK_BYTES);
-            let passed = chunk.take_while(|byte| **byte == skipped).count();
+            let chunk = value.read(at / 8..(at / 8 + SEARCHED_BYTES).min(end / 8));
+            let passed = chunk.iter().take_while(|byte| **byte == skipped).count();
             db.spend(passed as u64)?;
             at += 8 * passed;
         }
@@ -112,6 +114,13 @@ fn combine(
     Ok(result)
 }
 
+/// The byte that contains a bit. Zeros follow the string.
+fn byte_of(value: &View, bit: usize) -> u8 {
+    let mut byte = [0];
+    value.copy_to(bit / 8, &mut byte);
+    byte[0]
+}
+
 fn index(word: Option<&Bytes>, default: i64) -> Result<i64> {
     word.map_or(Ok(default), |word| integer(word))
 }
@@ -127,7 +136,7 @@ fn parse_unit(words: Option<&[Bytes]>) -> Result<usize> {
 }
 
 /// The positions of the bits from a first to a last index. A negative index counts from the end.
-fn positions(value: &[u8], Indexes { first, last }: Indexes, unit: usize) -> Range<usize> {
+fn positions(value: &View, Indexes { first, last }: Indexes, unit: usize) -> Range<usize> {
     let len = 8 * value.len() / unit;
     let position = |index: i64| {
         let distance = usize::try_from(index.unsigned_abs()).unwrap_or(usize::MAX);

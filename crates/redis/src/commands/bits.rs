@@ -1,13 +1,16 @@
 //! Bits and integers of any width within strings. Bit 0 is the highest bit of the first byte.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 use ringfort_request::redis::Events;
 use ringfort_request::redis::keys::Kind;
 
 use super::arguments::lowered;
 use super::bitmaps::{bitcount, bitop, bitpos};
+use super::strings::{EDIT_WORK, checked_len};
 use crate::command::Command;
-use crate::db::{Db, Entry};
+use crate::db::Db;
 use crate::error::{Error, Result};
 use crate::long::paced;
 use crate::number::{integer, parse_integer};
@@ -25,6 +28,8 @@ pub(super) const COMMANDS: &[Command] = &[
 
 /// The estimated time for each operation of `BITFIELD`, in nanoseconds.
 const OPERATION_WORK: u64 = 250;
+/// A field of 64 bits may begin within a byte.
+const FIELD_BYTES_MAX: usize = 9;
 
 #[derive(Clone, Copy)]
 struct Field {
@@ -63,8 +68,29 @@ impl Field {
         Ok(Self { offset: parse_offset(offset, unit)?, bits, is_signed })
     }
 
+    /// The bytes that contain the field.
+    fn bytes(self) -> Range<usize> {
+        self.offset / 8..(self.offset + self.bits).div_ceil(8)
+    }
+
+    /// Returns the reply of an operation. `None`: the number does not fit.
+    fn run(self, operation: Operation, value: &mut [u8]) -> Option<i128> {
+        let before = self.get(value);
+        match operation {
+            Operation::Get => Some(before),
+            Operation::Set(number, overflow) => {
+                let number =
+                    if self.is_signed { number.into() } else { number.cast_unsigned().into() };
+                self.set(value, number, overflow).map(|_| before)
+            }
+            Operation::Increment(by, overflow) => {
+                self.set(value, before + i128::from(by), overflow)
+            }
+        }
+    }
+
     fn get(self, value: &[u8]) -> i128 {
-        let bit = |at: usize| value.get(at / 8).map_or(0, |byte| byte >> (7 - at % 8) & 1);
+        let bit = |at: usize| value[at / 8] >> (7 - at % 8) & 1;
         let positions = self.offset..self.offset + self.bits;
         self.wrap(positions.fold(0, |number, at| number << 1 | i128::from(bit(at))))
     }
@@ -138,38 +164,28 @@ fn access_bit(db: &mut Db<'_>, arguments: &[Bytes], new: Option<&[u8]>) -> Resul
 
 /// Returns one reply for each operation.
 fn apply(db: &mut Db<'_>, name: &[u8], operations: &[(Field, Operation)]) -> Result<Vec<Reply>> {
-    let entry = db.get(name)?;
-    let old = entry.as_ref().map(Entry::string).transpose()?.unwrap_or_default();
+    let mut view = db.view_string(name)?.unwrap_or_default();
     let writes = paced(operations).filter(|(_, operation)| !matches!(operation, Operation::Get));
-    let Some(len) = writes.map(|(field, _)| (field.offset + field.bits).div_ceil(8)).max() else {
-        return Ok(paced(operations).map(|(field, _)| Reply::count(field.get(&old))).collect());
-    };
-    let (len, limit) = (len.max(old.len()), db.value_bytes_max());
-    if len > limit {
-        let limit = format!("{limit} bytes (limits.max_value_bytes)");
-        return Err(format!("ERR string exceeds maximum allowed size of {limit}").into());
+    let (old_len, end) = (view.len(), writes.map(|(field, _)| field.bytes().end).max());
+    if let Some(end) = end {
+        view.write(checked_len(db, end.max(old_len), &[])?, &[]);
     }
-    db.spend(len as u64 / 2)?;
-    let mut value = old.to_vec();
-    value.resize(len, 0);
-    let replies = paced(operations).map(|&(field, operation)| {
-        let before = field.get(&value);
-        let result = match operation {
-            Operation::Get => Some(before),
-            Operation::Set(number, overflow) => {
-                let number =
-                    if field.is_signed { number.into() } else { number.cast_unsigned().into() };
-                field.set(&mut value, number, overflow).map(|_| before)
-            }
-            Operation::Increment(by, overflow) => {
-                field.set(&mut value, before + i128::from(by), overflow)
-            }
-        };
-        result.map_or(Reply::Null, Reply::count)
-    });
-    let replies = replies.collect();
-    if value != old {
-        db.put(name, Entry::of_string(value.into(), entry.and_then(|entry| entry.due)))?;
+    let (mut replies, mut has_changed) =
+        (Vec::with_capacity(operations.len()), view.len() > old_len);
+    for &(field, operation) in paced(operations) {
+        let (bytes, mut old) = (field.bytes(), [0; FIELD_BYTES_MAX]);
+        view.copy_to(bytes.start, &mut old);
+        let mut new = old;
+        let result = Field { offset: field.offset % 8, ..field }.run(operation, &mut new);
+        if new != old {
+            db.spend(EDIT_WORK)?;
+            view.write(bytes.start, &new[..bytes.len()]);
+            has_changed = true;
+        }
+        replies.push(result.map_or(Reply::Null, Reply::count));
+    }
+    if has_changed {
+        db.put_view(name, view)?;
         db.notify(Events::of(Kind::String), "setbit", name)?;
     }
     Ok(replies)

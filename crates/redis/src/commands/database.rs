@@ -61,7 +61,7 @@ impl<'a> Scan<'a> {
     fn selects(&self, db: &mut Db<'_>, name: &[u8]) -> Result<bool> {
         let is_match = self.matches(db, name)?;
         let Some(wanted) = self.kind.filter(|_| is_match) else { return Ok(is_match) };
-        let kind = db.get(name)?.and_then(|entry| entry.kind().ok());
+        let kind = db.view(name)?.and_then(|view| view.kind().ok());
         Ok(kind.is_some_and(|kind| wanted.eq_ignore_ascii_case(kind.name().as_bytes())))
     }
 }

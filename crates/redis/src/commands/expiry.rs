@@ -6,7 +6,7 @@ use ringfort_types::ShardTime;
 
 use super::arguments::lowered;
 use crate::command::Command;
-use crate::db::{Db, Entry};
+use crate::db::{Db, Entry, View};
 use crate::error::{Error, Result, shown};
 use crate::number::integer;
 use crate::reply::Reply;
@@ -79,8 +79,8 @@ impl Unit {
 }
 
 impl Expiry {
-    pub(super) fn of(entry: &Entry) -> Self {
-        entry.due.map_or(Self::Never, Self::At)
+    pub(super) fn of(view: &View) -> Self {
+        view.due().map_or(Self::Never, Self::At)
     }
 
     /// Sets a key with this expiry, or removes the key if the time has passed.
@@ -93,8 +93,13 @@ impl Expiry {
     }
 
     /// Gives an existing key this expiry.
-    pub(super) fn change(self, db: &mut Db<'_>, name: &[u8], entry: Entry) -> Result<()> {
-        self.put(db, name, entry).and_then(|()| self.notify(db, name))
+    pub(super) fn change(self, db: &mut Db<'_>, name: &[u8], view: View) -> Result<()> {
+        match self {
+            Self::Passed => db.delete(name).map(drop)?,
+            Self::At(due) => db.put_view(name, view.with_due(Some(due)))?,
+            Self::Never => db.put_view(name, view.with_due(None))?,
+        }
+        self.notify(db, name)
     }
 
     /// Publishes that a key has got this expiry.
@@ -127,24 +132,24 @@ fn expire(db: &mut Db<'_>, arguments: &[Bytes], unit: Unit, command: &str) -> Re
         return Err(Error::of("ERR GT and LT options at the same time are not compatible"));
     }
     let new = unit.expiry(db, integer(&arguments[1])?).ok_or_else(|| invalid_time(command))?;
-    let Some(entry) = db.get(&arguments[0])? else { return Ok(Reply::Integer(0)) };
-    let (old, expires) = (Expiry::of(&entry), entry.due.is_some());
+    let Some(view) = db.view(&arguments[0])? else { return Ok(Reply::Integer(0)) };
+    let (old, expires) = (Expiry::of(&view), view.due().is_some());
     if nx && expires || xx && !expires || gt && new <= old || lt && new >= old {
         return Ok(Reply::Integer(0));
     }
-    new.change(db, &arguments[0], entry).map(|()| Reply::Integer(1))
+    new.change(db, &arguments[0], view).map(|()| Reply::Integer(1))
 }
 
 fn persist(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
-    match db.get(&arguments[0])?.filter(|entry| entry.due.is_some()) {
-        Some(entry) => Expiry::Never.change(db, &arguments[0], entry).map(|()| Reply::Integer(1)),
+    match db.view(&arguments[0])?.filter(|view| view.due().is_some()) {
+        Some(view) => Expiry::Never.change(db, &arguments[0], view).map(|()| Reply::Integer(1)),
         None => Ok(Reply::Integer(0)),
     }
 }
 
 fn ttl(db: &mut Db<'_>, name: &[u8], unit: Unit) -> Result<Reply> {
-    let Some(entry) = db.get(name)? else { return Ok(Reply::Integer(-2)) };
-    let Some(due) = entry.due else { return Ok(Reply::Integer(-1)) };
+    let Some(view) = db.view(name)? else { return Ok(Reply::Integer(-2)) };
+    let Some(due) = view.due() else { return Ok(Reply::Integer(-1)) };
     let ms = db.ttl_ms(due).saturating_add(if unit.is_absolute() { db.unix_ms() } else { 0 });
     let millis = u64::from(unit.millis());
     Ok(Reply::count(ms.saturating_add(millis / 2) / millis))

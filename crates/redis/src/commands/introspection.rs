@@ -1,11 +1,11 @@
 //! `MEMORY USAGE` and `OBJECT`, with which tools look for large keys. Their replies are estimates, because Ringfort stores keys otherwise.
 
 use bytes::Bytes;
-use ringfort_request::redis::keys::{CollectionHead, Kind};
+use ringfort_request::redis::keys::Kind;
 
 use super::arguments::lowered;
 use super::members;
-use crate::db::{Db, Entry};
+use crate::db::{Db, View};
 use crate::error::{Error, Result, shown};
 use crate::number::{integer, parse_integer};
 use crate::reply::Reply;
@@ -30,16 +30,16 @@ pub(super) fn memory(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
         _ => return Err(unsupported(&arguments[0], "MEMORY USAGE")),
     }
     db.set_counts_hits(false);
-    let Some(Entry { stored, .. }) = db.get(&arguments[1])? else { return Ok(Reply::Null) };
-    let pages = CollectionHead::decode(&stored).and_then(|(head, _)| head.pages);
-    let bytes = KEY_OVERHEAD_BYTES + (arguments[1].len() + stored.len()) as u64;
+    let Some(view) = db.view(&arguments[1])? else { return Ok(Reply::Null) };
+    let pages = view.collection().and_then(|head| head.pages);
+    let bytes = KEY_OVERHEAD_BYTES + (arguments[1].len() + view.stored_len()) as u64;
     Ok(Reply::count(bytes.saturating_add(pages.map_or(0, |pages| pages.bytes))))
 }
 
 pub(super) fn object(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
     let subcommand = lowered(&arguments[0]);
-    let describe: fn(&Entry) -> Result<Reply> = match &subcommand[..] {
-        b"encoding" => |entry| encoding(entry).map(Reply::bulk),
+    let describe: fn(&View) -> Result<Reply> = match &subcommand[..] {
+        b"encoding" => |view| encoding(view).map(Reply::bulk),
         b"refcount" => |_| Ok(Reply::Integer(1)),
         // Reads leave no trace, so every key may have been used just now.
         b"idletime" => |_| Ok(Reply::Integer(0)),
@@ -55,33 +55,32 @@ pub(super) fn object(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
     let [_, name] = arguments else {
         return Err(Error::arity(&format!("object|{}", shown(&subcommand))));
     };
-    let Some(entry) = db.get(name)? else { return Ok(Reply::Null) };
-    if &subcommand[..] == b"encoding" && is_intset(db, name, &entry)? {
+    let Some(view) = db.view(name)? else { return Ok(Reply::Null) };
+    if &subcommand[..] == b"encoding" && is_intset(db, name, &view)? {
         return Ok(Reply::bulk("intset"));
     }
-    describe(&entry)
+    describe(&view)
 }
 
 /// Whether a key is a small set of integers.
-fn is_intset(db: &mut Db<'_>, name: &Bytes, entry: &Entry) -> Result<bool> {
-    let is_small = CollectionHead::decode(&entry.stored).is_some_and(|(head, _)| {
+fn is_intset(db: &mut Db<'_>, name: &Bytes, view: &View) -> Result<bool> {
+    let is_small = view.collection().is_some_and(|head| {
         head.elements <= INTEGERS_MAX && head.pages.is_none_or(|it| it.bytes <= INTEGERS_BYTES_MAX)
     });
     // The key has been counted already.
     db.set_counts_hits(false);
     Ok(is_small
-        && entry.kind()? == Kind::Set
+        && view.kind()? == Kind::Set
         && members::all(db, name, Kind::Set)?.all(|(member, _)| parse_integer(&member).is_some()))
 }
 
 /// The encoding that Redis would probably choose.
-fn encoding(entry: &Entry) -> Result<&'static str> {
-    let is_large = CollectionHead::decode(&entry.stored)
-        .is_some_and(|(head, _)| head.elements > COMPACT_ELEMENTS_MAX);
-    Ok(match entry.kind()? {
-        Kind::String if parse_integer(&entry.stored).is_some() => "int",
-        Kind::String if entry.stored.len() <= EMBEDDED_BYTES_MAX => "embstr",
-        Kind::String => "raw",
+fn encoding(view: &View) -> Result<&'static str> {
+    let is_large = view.collection().is_some_and(|head| head.elements > COMPACT_ELEMENTS_MAX);
+    Ok(match view.kind()? {
+        Kind::String if view.stored_len() > EMBEDDED_BYTES_MAX => "raw",
+        Kind::String if parse_integer(&view.read(0..view.len())).is_some() => "int",
+        Kind::String => "embstr",
         Kind::Stream => "stream",
         _ if !is_large => "listpack",
         Kind::Hash | Kind::Set => "hashtable",

@@ -43,7 +43,7 @@ fn exists(db: &mut Db<'_>, names: &[Bytes]) -> Result<Reply> {
 }
 
 fn kind(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
-    let kind = db.get(&arguments[0])?.map(|entry| entry.kind()).transpose()?;
+    let kind = db.view(&arguments[0])?.map(|view| view.kind()).transpose()?;
     Ok(Reply::Status(kind.map_or("none", Kind::name).into()))
 }
 
@@ -51,7 +51,7 @@ fn kind(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
 fn rename(db: &mut Db<'_>, arguments: &[Bytes], overwrites: bool) -> Result<bool> {
     let (from, to) = (&arguments[0], &arguments[1]);
     let entry = db.get(from)?.ok_or(Error::NO_SUCH_KEY)?;
-    if from == to || !overwrites && db.get(to)?.is_some() {
+    if from == to || !overwrites && db.view(to)?.is_some() {
         return Ok(false);
     }
     // As in Redis, a key that is replaced counts as new.
@@ -82,7 +82,7 @@ fn copy(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
         return Err(Error::of("ERR source and destination objects are the same"));
     }
     let Some(entry) = db.get(from)? else { return Ok(Reply::Integer(0)) };
-    if !overwrites && db.get(to)?.is_some() {
+    if !overwrites && db.view(to)?.is_some() {
         return Ok(Reply::Integer(0));
     }
     db.remove(to)?;

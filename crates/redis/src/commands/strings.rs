@@ -11,7 +11,7 @@ use super::arguments::lowered;
 use super::expiry::{Expiry, Unit};
 use super::lcs::lcs;
 use crate::command::Command;
-use crate::db::{Db, Entry, WARMED_NAMES_MAX};
+use crate::db::{Db, Entry, View, WARMED_NAMES_MAX};
 use crate::error::{Error, Result};
 use crate::number::{ADD_FLOATS_WORK, add_floats, add_integers, integer};
 use crate::reply::Reply;
@@ -40,6 +40,9 @@ pub(super) const COMMANDS: &[Command] = &[
     Command::read("strlen", 2, strlen),
     Command::read("substr", 4, getrange),
 ];
+
+/// The estimated time for a change of a few bytes, in nanoseconds.
+pub(super) const EDIT_WORK: u64 = 500;
 
 /// The options of `SET` and `GETEX`.
 #[derive(Default)]
@@ -85,11 +88,15 @@ fn set(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
     // A plain `SET` reads nothing, so it needs no permission to read.
     let reads = options.returns_old || options.has_ttl_flag || options.must_exist.is_some();
     db.set_counts_hits(options.returns_old);
-    let old = if reads { db.get(name)? } else { None };
+    let old = match options.returns_old {
+        true => db.view_string(name)?,
+        false if reads => db.view(name)?,
+        false => None,
+    };
     db.set_counts_hits(false);
     let is_set = options.must_exist.is_none_or(|must_exist| must_exist == old.is_some());
     let reply = match options.returns_old {
-        true => Reply::optional(old.as_ref().map(Entry::string).transpose()?),
+        true => Reply::optional(old.as_ref().map(|it| db.read_part(it, 0..it.len())).transpose()?),
         false if is_set => Reply::OK,
         false => Reply::Null,
     };
@@ -130,10 +137,11 @@ fn getex(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
     if options.returns_old || options.must_exist.is_some() {
         return Err(Error::SYNTAX);
     }
-    let Some(entry) = db.get(&arguments[0])? else { return Ok(Reply::Null) };
-    let (value, expiry) = (entry.string()?, options.expiry(db, "getex")?);
-    if options.time.is_some() || options.has_ttl_flag && entry.due.is_some() {
-        expiry.change(db, &arguments[0], entry)?;
+    let Some(view) = db.view_string(&arguments[0])? else { return Ok(Reply::Null) };
+    let expiry = options.expiry(db, "getex")?;
+    let value = db.read_part(&view, 0..view.len())?;
+    if options.time.is_some() || options.has_ttl_flag && view.due().is_some() {
+        expiry.change(db, &arguments[0], view)?;
     }
     Ok(Reply::Bulk(value))
 }
@@ -163,7 +171,7 @@ fn mset(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
 fn msetnx(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
     let (pairs, []) = arguments.as_chunks() else { return Err(Error::arity("msetnx")) };
     for [name, _] in pairs {
-        if db.get(name)?.is_some() {
+        if db.view(name)?.is_some() {
             return Ok(Reply::Integer(0));
         }
     }
@@ -191,46 +199,54 @@ fn incrbyfloat(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
 }
 
 fn append(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
-    let (old, due) = read(db, &arguments[0])?;
-    let old = old.unwrap_or_default();
-    let len = checked_len(db, old.len(), &arguments[1])?;
-    write(db, &arguments[0], [&old[..], &arguments[1]].concat(), due, "append")
-        .map(|()| Reply::count(len))
+    let view = db.view_string(&arguments[0])?.unwrap_or_default();
+    let end = view.len();
+    splice(db, &arguments[0], view, (end, &arguments[1]), "append")
 }
 
 fn strlen(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
-    Ok(Reply::count(read(db, &arguments[0])?.0.map_or(0, |value| value.len())))
+    Ok(Reply::count(db.view_string(&arguments[0])?.map_or(0, |value| value.len())))
 }
 
 fn getrange(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
     let (first, last) = (integer(&arguments[1])?, integer(&arguments[2])?);
-    let value = read(db, &arguments[0])?.0.unwrap_or_default();
+    let value = db.view_string(&arguments[0])?.unwrap_or_default();
     let position = |index: i64| {
         let distance = usize::try_from(index.unsigned_abs()).unwrap_or(usize::MAX);
         if index < 0 { value.len().saturating_sub(distance) } else { distance }
     };
     let range = position(first)..position(last).saturating_add(1).min(value.len());
     let is_empty = range.is_empty() || first < 0 && first > last;
-    Ok(Reply::Bulk(if is_empty { Bytes::new() } else { value.slice(range) }))
+    Ok(Reply::Bulk(if is_empty { Bytes::new() } else { db.read_part(&value, range)? }))
 }
 
 fn setrange(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
     let (name, offset, patch) = (&arguments[0], integer(&arguments[1])?, &arguments[2]);
     let offset = usize::try_from(offset).map_err(|_| Error::of("ERR offset is out of range"))?;
-    let (old, due) = read(db, name)?;
-    let old = old.unwrap_or_default();
+    let view = db.view_string(name)?.unwrap_or_default();
     if patch.is_empty() {
-        return Ok(Reply::count(old.len()));
+        return Ok(Reply::count(view.len()));
     }
-    let end = checked_len(db, offset, patch)?;
-    let (mut value, len) = (old.to_vec(), end.max(old.len()));
-    value.resize(len, 0);
-    value[offset..end].copy_from_slice(patch);
-    write(db, name, value, due, "setrange").map(|()| Reply::count(len))
+    splice(db, name, view, (offset, patch), "setrange")
+}
+
+/// Overwrites the bytes at an offset of a string, and replies with its new length.
+fn splice(
+    db: &mut Db<'_>,
+    name: &[u8],
+    mut view: View,
+    (offset, bytes): (usize, &[u8]),
+    event: &str,
+) -> Result<Reply> {
+    let len = checked_len(db, offset, bytes)?.max(view.len());
+    db.spend(EDIT_WORK + bytes.len() as u64)?;
+    view.write(offset, bytes);
+    db.put_view(name, view)?;
+    db.notify(Events::of(Kind::String), event, name).map(|()| Reply::count(len))
 }
 
 /// The length of a string that ends with `tail` at `offset`. It is checked before the string is allocated.
-fn checked_len(db: &Db<'_>, offset: usize, tail: &[u8]) -> Result<usize> {
+pub(super) fn checked_len(db: &Db<'_>, offset: usize, tail: &[u8]) -> Result<usize> {
     let limit = db.value_bytes_max();
     offset.checked_add(tail.len()).filter(|len| *len <= limit).ok_or_else(|| {
         format!("ERR string exceeds maximum allowed size of {limit} bytes (limits.max_value_bytes)")

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use ringfort_request::redis::{Listing, Obstacle, Stored, keys};
+use ringfort_request::redis::{Events, Listing, Obstacle, Stored, keys};
 use ringfort_types::Version;
 
 use super::{Db, Entry, GUESSES_MAX, LIST_WORK, READ_WORK, WRITE_WORK};
-use crate::buffer::{Origin, Write};
+use crate::buffer::{Edits, Origin, Write};
 use crate::error::{Error, Result, shown};
 
 impl Db<'_> {
@@ -54,6 +54,20 @@ impl Db<'_> {
 
     #[inline]
     pub(super) fn read(&mut self) -> Result<Option<Entry>> {
+        let Some((mut entry, edits)) = self.read_unedited(true)? else { return Ok(None) };
+        if let Some(edits) = edits {
+            self.count_read(edits.len)?;
+            entry.stored = edits.read(&entry.stored, 0..edits.len);
+        }
+        Ok(Some(entry))
+    }
+
+    /// Reads a key, with the edits that its value lacks. A stored value counts as read if the caller `needs_all` of it.
+    #[inline(always)]
+    pub(super) fn read_unedited(
+        &mut self,
+        needs_all: bool,
+    ) -> Result<Option<(Entry, Option<Edits>)>> {
         self.spend(READ_WORK)?;
         let slot = match self.request.is_write() {
             true => {
@@ -64,25 +78,46 @@ impl Db<'_> {
             false => self.buffer.get(&self.key),
         };
         if let Some(slot) = slot {
-            return Ok(slot.value.clone().map(|stored| Entry { stored, due: slot.due }));
+            let entry = slot.value.clone().map(|stored| Entry { stored, due: slot.due });
+            return Ok(entry.map(|entry| (entry, slot.edits().cloned())));
         }
-        let Some(stored) = self.read_from_store()? else { return Ok(None) };
+        let stored = if needs_all { self.read_from_store()? } else { self.share_from_store()? };
+        let Some(stored) = stored else { return Ok(None) };
         if self.may_patch(&stored.value) && self.key[self.tag_len] == keys::NAMES {
             self.running.last_read = Some((self.key.clone(), stored.clone()));
         }
-        Ok(Some(Entry { stored: stored.value, due: stored.due }))
+        Ok(Some((Entry { stored: stored.value, due: stored.due }, None)))
     }
 
     #[inline]
     pub(super) fn read_from_store(&mut self) -> Result<Option<Stored>> {
         let stored = self.store.get(&self.key);
         let Some(stored) = self.guess_if_fetching(stored)? else { return Ok(None) };
-        self.spend(stored.value.len() as u64 / 4)?;
-        self.running.read_bytes += stored.value.len();
+        self.count_read(stored.value.len())?;
+        Ok(Some(stored))
+    }
+
+    /// Like [`Self::read_from_store`], for a command that neither passes over the value nor keeps it.
+    fn share_from_store(&mut self) -> Result<Option<Stored>> {
+        let stored = self.store.get(&self.key);
+        let stored = self.guess_if_fetching(stored)?;
+        self.count_copy(stored.as_ref()).map(|()| stored)
+    }
+
+    #[inline]
+    pub(super) fn count_read(&mut self, len: usize) -> Result<()> {
+        self.spend(len as u64 / 4)?;
+        self.running.read_bytes += len;
         if self.running.read_bytes > 2 * self.program_bytes_max() {
             return Err(self.too_large());
         }
-        Ok(Some(stored))
+        Ok(())
+    }
+
+    /// Counts the work of the last read, if the store could not share the value.
+    fn count_copy(&mut self, stored: Option<&Stored>) -> Result<()> {
+        let copied = stored.filter(|_| self.store.has_copied());
+        self.spend(copied.map_or(0, |stored| stored.value.len() as u64 / 4))
     }
 
     /// Whether a change of this stored value may be logged as a patch.
@@ -118,46 +153,77 @@ impl Db<'_> {
     /// Also returns whether the key is a stream.
     pub(super) fn stored_version(&mut self) -> Result<(Version, bool)> {
         let stored = self.store.get(&self.key)?;
-        self.spend(READ_WORK + stored.as_ref().map_or(0, |stored| stored.value.len() as u64 / 4))?;
+        self.count_copy(stored.as_ref()).and_then(|()| self.spend(READ_WORK))?;
         let head = stored.as_ref().and_then(|stored| keys::CollectionHead::decode(&stored.value));
         let is_stream = head.is_some_and(|(head, _)| head.kind == keys::Kind::Stream);
         Ok((stored.map_or(Version::ABSENT, |stored| stored.version), is_stream))
     }
 
-    /// Returns the length of the earlier value.
     #[inline]
-    pub(super) fn write(&mut self, entry: Option<Entry>) -> Result<Option<usize>> {
-        let base =
-            self.running.last_read.take_if(|(key, _)| *key == self.key).map(|(_, base)| base);
-        let (value, due) = entry.map_or((None, None), |entry| (Some(entry.stored), entry.due));
-        self.write_to_buffer(Write { value, due, base, summary: None })
+    pub(super) fn put_edited(
+        &mut self,
+        name: &[u8],
+        base: Entry,
+        edits: Option<Edits>,
+    ) -> Result<()> {
+        self.select_name(name, true)?;
+        let write = self.write_of(Some(base));
+        match self.write_edited(write, edits)? {
+            Some(_) => Ok(()),
+            None => self.notify(Events::NEW, "new", name),
+        }
     }
 
     /// Returns the length of the earlier value.
+    #[inline]
+    pub(super) fn write(&mut self, entry: Option<Entry>) -> Result<Option<usize>> {
+        let write = self.write_of(entry);
+        self.write_to_buffer(write)
+    }
+
+    #[inline]
+    fn write_of(&mut self, entry: Option<Entry>) -> Write {
+        let base =
+            self.running.last_read.take_if(|(key, _)| *key == self.key).map(|(_, base)| base);
+        let (value, due) = entry.map_or((None, None), |entry| (Some(entry.stored), entry.due));
+        Write { value, due, base, summary: None }
+    }
+
+    /// Returns the length of the earlier value.
+    #[inline]
     pub(super) fn write_to_buffer(&mut self, write: Write) -> Result<Option<usize>> {
-        let len = write.value.as_ref().map_or(0, Bytes::len);
+        self.write_edited(write, None)
+    }
+
+    /// Like [`Self::write_to_buffer`], for a value that may be only the base of edits. The command counts the work of its own edits.
+    fn write_edited(&mut self, write: Write, edits: Option<Edits>) -> Result<Option<usize>> {
+        let len = edits.as_ref().map_or(write.value.as_ref().map_or(0, Bytes::len), |it| it.len);
         // A trial goes on after the removal of an absent key.
         if !self.request.is_trial {
             self.check_write(len)?;
         }
         let (search, slot) = self.buffer.search(&self.key, self.search);
         let (earlier, origin, work) = match slot {
-            Some(slot) => {
-                (slot.value.as_ref().map(Bytes::len), Origin::of(slot), READ_WORK + len as u64 / 4)
-            }
+            Some(slot) => (slot.value_len(), Origin::of(slot), (READ_WORK, len / 4)),
             None => {
                 let stored_len = self.store.replaces(&self.key);
                 let stored_len = self.guess_if_fetching(stored_len)?;
                 let copied = if write.base.is_some() { len } else { 2 * len };
-                (stored_len, Origin::in_store(stored_len), WRITE_WORK + copied as u64)
+                (stored_len, Origin::in_store(stored_len), (WRITE_WORK, copied))
             }
         };
-        self.spend(work)?;
+        // Edits cost only what they add to the value.
+        let bytes =
+            if edits.is_some() { 2 * len.saturating_sub(earlier.unwrap_or(0)) } else { work.1 };
+        self.spend(work.0 + bytes as u64)?;
         if earlier.is_some() || write.value.is_some() {
             if self.request.is_trial {
                 return Err(Obstacle::Write.into());
             }
             self.buffer.write_found(search, &self.key, write, origin);
+            if let Some(edits) = edits {
+                self.buffer.edit(&self.key, edits, self.store.patches_in_place(&self.key, len));
+            }
         }
         self.check_size(0).map(|()| earlier)
     }

@@ -50,6 +50,15 @@ impl<K: Iterator<Item = Bytes>> Store for PausingStore<K> {
         self.read(key, |store| store.get(key))
     }
 
+    fn has_copied(&self) -> bool {
+        with_store(|store| store.has_copied()).unwrap_or_default()
+    }
+
+    /// The memory and the pieces of a long program count whole values.
+    fn patches_in_place(&mut self, _: &[u8], _: usize) -> bool {
+        false
+    }
+
     fn replaces(&mut self, key: &[u8]) -> Result<Option<usize>, Obstacle> {
         self.read(key, |store| store.replaces(key))
     }

@@ -68,8 +68,9 @@ fn a_scan_returns_every_key_while_its_results_are_deleted() {
 }
 
 #[test]
-fn a_scan_by_type_advances_over_large_values() {
+fn a_scan_by_type_advances_over_large_values_that_the_store_copies() {
     let mut server = Server::new(1);
+    server.store.copies_values = true;
     (0..40).for_each(|number| drop(server.run(&format!("SETRANGE {number} 1000000 x"))));
     let names = texts(&server.run("SCAN 0 TYPE string COUNT 100"));
     assert!(names[0] != "0" && (2..40).contains(&names.len()), "{names:?}");

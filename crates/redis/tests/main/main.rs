@@ -23,6 +23,7 @@ mod scans;
 #[cfg(feature = "lua")]
 mod scripts;
 mod series;
+mod strings;
 mod subscribers;
 mod trials;
 mod types;

@@ -57,6 +57,7 @@ mod messages;
 mod mirror;
 mod old_value;
 mod operate;
+mod patches;
 mod programs;
 mod quotas;
 mod records;

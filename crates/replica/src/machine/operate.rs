@@ -257,14 +257,29 @@ impl Machine {
         value: Value<'_>,
         before: Option<&OldValue>,
     ) {
+        self.count_value(data_key, head, (value.len(), &value), before);
+        self.note(ChangeKind::Put, data_key, head, &value);
+        self.notify_of_put(data_key, head.version, &value);
+        self.staged.stage(data_key, Some([Value::Borrowed(head.encode_into(&mut [0; _])), value]));
+    }
+
+    /// Updates counters and expiry keys for a new value, which is given as by [`OldValue::parts`].
+    #[inline]
+    pub(super) fn count_value(
+        &mut self,
+        data_key: &[u8],
+        head: Head,
+        (value_len, value): (usize, &[u8]),
+        before: Option<&OldValue>,
+    ) {
         let Head { version, due } = head;
         self.remove_old_value(data_key, before);
         let old = before.map(OldValue::parts);
-        self.orphans.note(&data_key[DATA_PREFIX_BYTES..], old, Some(&value));
-        self.usage.note_key(data_key, old, Some(&value));
+        self.orphans.note(&data_key[DATA_PREFIX_BYTES..], old, Some(value));
+        self.usage.note_key(data_key, old, Some((value_len, value)));
         self.database_sizes.note(data_key, before.map(|it| it.head), Some(head));
         self.meta.keys += 1;
-        self.meta.bytes += key_and_value_bytes(data_key, value.len());
+        self.meta.bytes += key_and_value_bytes(data_key, value_len);
         if let Some(due) = due {
             let (record, version) = (layout::expiry_key(due, data_key), version.0.to_le_bytes());
             self.staged.stage(&record, Some([&version[..], &[]].map(Value::Borrowed)));
@@ -273,9 +288,6 @@ impl Machine {
             }
             self.next_due = Some(self.next_due.map_or(due, |next| next.min(due)));
         }
-        self.note(ChangeKind::Put, data_key, head, &value);
-        self.notify_of_put(data_key, version, &value);
-        self.staged.stage(data_key, Some([Value::Borrowed(head.encode_into(&mut [0; _])), value]));
     }
 
     pub(super) fn delete(

@@ -57,6 +57,8 @@ impl Machine {
                 keys.insert(round.effects.slice(key));
             }
             match effect {
+                EffectRef::Patch { key, patch, due }
+                    if self.pass_patch(engine, key, patch, due)? => {}
                 EffectRef::Patch { key, patch, due } => {
                     let (before, value) = self.patched(engine, key, patch)?;
                     self.rewritten_bytes += value.len();

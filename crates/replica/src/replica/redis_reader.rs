@@ -70,6 +70,8 @@ pub struct RedisReader<'a> {
     /// What [`Store::get`] has found under the current key, so that a write of the key needs no second lookup. The applied state cannot
     /// change while the reader borrows it.
     found: Option<Option<(Head, usize)>>,
+    /// See [`Store::has_copied`].
+    has_copied: bool,
     /// Whether the values go to a long program, which may keep them for a long time.
     is_frozen: bool,
     /// The number of reads before the first one that missed the cache.
@@ -102,6 +104,7 @@ impl<'a> RedisReader<'a> {
             read_at: now,
             reading,
             found: None,
+            has_copied: false,
             is_frozen: false,
             hits: 0,
             has_missed: false,
@@ -375,11 +378,21 @@ impl Store for RedisReader<'_> {
         if !self.sees_expired && self.is_expired(due)? {
             return Ok(None);
         }
+        self.has_copied = !matches!(stored, Value::Record(_));
         let value = match self.is_frozen {
             true => stored.into_bytes_from(len),
             false => self.state.read_memory.keep(stored, len),
         };
         Ok(Some(Stored { version, due, value }))
+    }
+
+    fn has_copied(&self) -> bool {
+        self.has_copied
+    }
+
+    fn patches_in_place(&mut self, key: &[u8], len: usize) -> bool {
+        self.set_data_key(key);
+        self.state.machine.patches_in_place(self.engine, &self.data_key(), len)
     }
 
     fn replaces(&mut self, key: &[u8]) -> Result<Option<usize>, Obstacle> {

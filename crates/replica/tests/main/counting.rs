@@ -57,6 +57,10 @@ impl StorageEngine for Counting {
         self.inner.write(group, batch)
     }
 
+    fn spare_bytes(&self, group: GroupId, key: &[u8]) -> Option<usize> {
+        self.inner.spare_bytes(group, key)
+    }
+
     fn blocks(&self) -> bool {
         self.cached_keys.is_some() || self.cold.is_some()
     }

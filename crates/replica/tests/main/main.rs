@@ -17,6 +17,7 @@ mod machine;
 mod mirror;
 mod on_disk;
 mod opened;
+mod patches;
 mod programs;
 mod queues;
 mod quotas;

@@ -243,12 +243,13 @@ fn expiry_passes_the_keys_of_a_locked_database() {
 }
 
 #[test]
-fn a_poll_applies_one_patch_of_a_large_value_and_counts_that_value() {
+fn a_poll_applies_one_patch_that_copies_a_large_value_and_counts_that_value() {
     const LEN: usize = 300_000;
     let (mut host, mut out) = (fresh(), Output::default());
     assert_eq!(host.ask(0, None, &[put(A, "old")]), Some(done_put(1)));
-    for version in 1..=4 {
-        host.replica.enqueue_round(host.now, Ticket(version), &round(vec![patch(version, LEN)]));
+    // A value that shrinks is not patched in place.
+    for (version, len) in (1..).zip((LEN..LEN + 4).rev()) {
+        host.replica.enqueue_round(host.now, Ticket(version), &round(vec![patch(version, len)]));
         // A step ends its entry.
         host.replica.upkeep().propose_step(host.now, &steps()[COMMITTED]);
     }

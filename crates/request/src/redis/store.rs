@@ -10,6 +10,16 @@ pub trait Store {
     /// Reads a key.
     fn get(&mut self, key: &[u8]) -> Result<Option<Stored>, Obstacle>;
 
+    /// Whether the last [`Self::get`] had to copy its value. Otherwise, the read has taken the same time for a value of any size.
+    fn has_copied(&self) -> bool {
+        false
+    }
+
+    /// Whether a [patch](super::Patch) without a tail, which gives a key's value this length, would be applied without a copy of the value.
+    fn patches_in_place(&mut self, _key: &[u8], _len: usize) -> bool {
+        true
+    }
+
     /// Prepares a write of a key. Returns the length of the value that the write replaces. That is cheap directly after a read of the key.
     fn replaces(&mut self, key: &[u8]) -> Result<Option<usize>, Obstacle>;
 

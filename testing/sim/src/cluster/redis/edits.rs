@@ -1,9 +1,10 @@
-//! Random blocks that change or read ten collections, two of each type, and one string.
+//! Random blocks that change or read ten collections, two of each type, and two strings.
 //!
 //! An *edit* follows from its id, and appends that id to the list `order`. The list therefore says what the collections must contain.
-//! A *look* reads the length of the list, the bits of the string, and one collection. No command of either can fail.
+//! A *look* reads the length of the list, the bits of the short string, and one collection. No command of either can fail.
 //! Clients send some of these blocks as Lua scripts, which have to give the same replies.
 
+use ringfort_engine::PATCHED_BYTES_MIN;
 use ringfort_sim_random::Random;
 
 /// The first letters of the collections: hash, list, set, sorted set and stream.
@@ -44,6 +45,15 @@ pub(super) fn edit(id: u64) -> String {
     // This change is logged as a patch.
     let then = if random.one_in(2) {
         format!("SETRANGE text {} {id};{then}", random.below(400))
+    } else {
+        then
+    };
+    // The engines apply this change in place.
+    let then = if id.is_multiple_of(8) {
+        let offset = PATCHED_BYTES_MIN as u64 + id % 400;
+        format!(
+            "SETRANGE long {offset} {id};APPEND long {id};BITCOUNT long {PATCHED_BYTES_MIN} -1;{then}"
+        )
     } else {
         then
     };

@@ -73,6 +73,8 @@ pub struct RoundStats {
     pub swept: u64,
     /// Keys that were written or deleted to write journals back.
     pub written_back: u64,
+    /// Journals whose write-back has ended with an error.
+    pub failed_write_backs: u64,
     /// The present memory of the open trees, and the present size of their journals.
     pub open_tree_bytes: u64,
     pub journal_bytes: u64,

@@ -46,7 +46,8 @@ impl Edit {
         match self {
             Self::Child { index, added, behind } if page.level > 0 && *index < page.len() => {
                 let child = page.child(*index);
-                let elements = child.elements.checked_add_signed((*added).into())?;
+                let elements = child.elements.checked_add_signed((*added).into());
+                let elements = elements.filter(|it| *it <= Child::ELEMENTS_MAX)?;
                 page.set_child(*index, Child { elements, behind: *behind, ..child });
                 (*added, *behind) = (-*added, child.behind);
             }
@@ -117,4 +118,17 @@ pub(super) fn read_record<'a>(bytes: &mut &'a [u8]) -> Option<(u64, Option<&'a [
     Edit::read(&mut rest)?;
     *bytes = rest;
     Some((number, Some(&start[..start.len() - rest.len()])))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_edit_that_could_not_be_undone_is_refused() {
+        let mut page = Page::empty(1);
+        page.put_child(0..0, b"", Child::changed(1, Child::ELEMENTS_MAX));
+        assert_eq!(Edit::Child { index: 0, added: 1, behind: 1 }.apply(&mut page), None);
+        assert_eq!(page.elements(), Child::ELEMENTS_MAX);
+    }
 }

@@ -338,6 +338,7 @@ impl<'a> Entry<'a> {
 impl Child {
     const BYTES: usize = 16;
     const NUMBER_BITS: u32 = 46;
+    pub(super) const ELEMENTS_MAX: u64 = (1 << 48) - 1;
     /// The checksum of a page that the current command will store. A stored page may have this checksum too.
     pub(super) const CHANGED: u32 = 0;
 

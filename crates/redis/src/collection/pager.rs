@@ -21,6 +21,8 @@ use crate::guard::TreeGuard;
 
 /// The estimated time for a search in a page, in nanoseconds, besides that for its bytes.
 const VISIT_WORK: u64 = 100;
+/// The estimated time to note or to apply one byte of a journal, in nanoseconds.
+const REPLAY_WORK: u64 = 3;
 /// A command whose records exceed this size stores its further pages instead.
 const RECORD_BYTES_MAX: usize = 32 << 10;
 /// A command that holds more than this keeps none of the pages that it only passes.
@@ -272,8 +274,10 @@ impl Pager {
         if slot.page.check(self.version.last_number)? != child.elements || !has_its_edits {
             return Err(Error::DAMAGED);
         }
-        self.slots.swap(child.number, Some(slot));
-        Ok(())
+        match self.slots.swap(child.number, Some(slot)).map(|unread| unread.status) {
+            Some(Status::Unread(edits)) => db.spend(REPLAY_WORK * edits.len() as u64),
+            _ => Ok(()),
+        }
     }
 
     fn read_value(

@@ -13,6 +13,9 @@ use super::stored::ROOT;
 use crate::db::Db;
 use crate::error::{Error, Result};
 
+/// A step takes no further leaf after pages of this size. Long separators can make the pages above a leaf large.
+const STEP_BYTES: usize = 64 << 10;
+
 /// Runs one step for a tree that [is due](crate::OpenTrees::due). The step stores at most `leaves` leaves, or deletes as many segments.
 ///
 /// # Errors
@@ -69,6 +72,10 @@ fn make_dirty(
         *leaves -= usize::from(level == 0 || loaded.is_err());
         loaded?;
         pager.change(number)?.set_child(index, Child::changed(child.number, child.elements));
-        make_dirty(pager, db, child.number, (bit, leaves))
+        make_dirty(pager, db, child.number, (bit, leaves))?;
+        if pager.changed_bytes() >= STEP_BYTES {
+            *leaves = 0;
+        }
+        Ok(())
     })
 }

@@ -80,6 +80,8 @@ impl Db<'_> {
     pub(crate) fn release_all(&mut self) {
         (self.running.read_bytes, self.running.copied_bytes, self.running.held_bytes) = (0, 0, 0);
         if self.is_long() {
+            // The program has its own open trees.
+            self.running.held_bytes = self.leader.trees.load().memory_bytes;
             self.note_bytes();
         }
     }

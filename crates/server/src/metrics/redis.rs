@@ -214,6 +214,11 @@ fn encode_rounds(workers: &[WorkerStats], encoder: &mut DescriptorEncoder<'_>) -
             "Keys that this node wrote or deleted as a leader, to move changes from the journals of Redis collections into their pages",
             sum(|of| of.rounds.written_back),
         ),
+        (
+            "write_backs_failed",
+            "Journals of Redis collections that this node could not move into their pages, because the collection is damaged or its pages are too large",
+            sum(|of| of.rounds.failed_write_backs),
+        ),
     ] {
         counter(encoder, &format!("ringfort_redis_{name}"), help, value)?;
     }

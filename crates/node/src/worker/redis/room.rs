@@ -124,6 +124,20 @@ impl<'a> Room<'a> {
         self.judge(Demand::Growth { quota, bytes })
     }
 
+    /// Whether effects of this size may replace stored values. An overwrite frees its memory at once, but not its space on a disk.
+    pub(super) fn admits_overwrites(&self, size: Size) -> bool {
+        let growth = self.growth_of(size);
+        match (
+            &self.shard,
+            self.judge(Demand::Growth { quota: Verdict::Admit, bytes: Some(growth) }),
+        ) {
+            (Some((shard, _)), Some(Limit::Full(Full::Memory(_), _))) => {
+                shard.can_overwrite(growth)
+            }
+            (_, limit) => limit.is_none(),
+        }
+    }
+
     /// Whether a node cannot grow this much until something is removed.
     pub(super) fn lacks(&self, growth: u64) -> bool {
         self.shard.as_ref().is_some_and(|(shard, _)| shard.lacks_room(growth))

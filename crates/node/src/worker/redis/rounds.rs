@@ -240,7 +240,12 @@ impl Rounds {
         });
         let led = |database| {
             let group = write_back::group_of(database, config);
-            Some((group, replicas.replica(group).filter(|it| it.leads())?))
+            Some((
+                group,
+                replicas
+                    .replica(group)
+                    .filter(|it| it.leads() && it.state().not_primary().is_none())?,
+            ))
         };
         self.leader.handle_tick(|database| led(database).is_some());
         for (group, replica) in

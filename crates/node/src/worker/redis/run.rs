@@ -13,7 +13,6 @@ use ringfort_redis::{
 };
 use ringfort_replica::command::{RememberedAnswer, Round};
 use ringfort_replica::{BlockingReads, MachineError, Orphans, Reading, Recalled, Replica};
-use ringfort_request::redis::keys::TreeId;
 use ringfort_request::redis::{
     Ending, Obstacle, PieceRequest, RedisAnswer, RedisRequest, Store, keys,
 };
@@ -26,7 +25,7 @@ use super::progress::FETCHES_MAX;
 use super::queue::{Pause, Waiting};
 use super::room::{Room, Size};
 use super::sweep::{OWED_PAGES_MAX, sweep};
-use super::write_back::write_back;
+use super::write_back::WriteBack;
 use crate::guard::NodeGuard;
 use crate::worker::WorkerConfig;
 use crate::worker::admission::Limit;
@@ -128,12 +127,8 @@ impl<'a> Runner<'a> {
         Size { bytes: bytes + answers.sum::<usize>(), effects }
     }
 
-    /// Lets the sweeper work and writes journals back, before any request runs. Returns the number of effects of each.
-    pub(super) fn sweep(
-        &mut self,
-        orphans: &mut Orphans,
-        due: &[(TreeId, Duration)],
-    ) -> [usize; 2] {
+    /// Lets the sweeper work and writes journals back, before any request runs. Returns the size of the sweeper's deletions.
+    pub(super) fn sweep(&mut self, orphans: &mut Orphans, due: &mut WriteBack) -> Size {
         let blocking_reads = (orphans.fruitless_fetches >= FETCHES_MAX).then_some(SWEEP_READS);
         let reading =
             Reading { is_round: false, blocking_reads, sees_locks: true, sees_removals: true };
@@ -143,9 +138,10 @@ impl<'a> Runner<'a> {
         store.show_expired();
         let pages = sweep(&mut self.programs, (&mut store, self.leader), orphans);
         self.is_sweeper_behind = store.has_missed && orphans.owed_pages() > OWED_PAGES_MAX;
-        let written = write_back(&mut self.programs, (&mut store, self.leader), due);
+        let (bytes, effects) = self.programs.size();
+        due.run(&mut self.programs, (&mut store, self.leader));
         self.failure = store.failure;
-        if pages + written > 0
+        if pages + due.effects > 0
             || blocking_reads.is_some()
             || before != (orphans.count(), orphans.walk.clone())
         {
@@ -153,7 +149,7 @@ impl<'a> Runner<'a> {
         } else if self.engine.reads_begun() > begun {
             orphans.fruitless_fetches += 1;
         }
-        [pages, written]
+        Size { bytes, effects }
     }
 
     /// Lets the processor load the sessions and the keys of the first requests together.

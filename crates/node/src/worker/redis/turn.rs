@@ -16,7 +16,7 @@ use super::queue::{Pause, Queue, WAIT_MAX, Waiting};
 use super::room::Room;
 use super::rounds::{Proposed, abandoned_answers};
 use super::run::{Ran, Runner};
-use super::write_back;
+use super::write_back::{self, WriteBack};
 use crate::guard::NodeGuard;
 use crate::pending::{Kind, Pending};
 use crate::worker::admission::{Demand, DiskAdmission, Shard, judge};
@@ -223,9 +223,9 @@ impl Turn<'_> {
     ) -> Option<(T, Round<RoundEffects>)> {
         let (group, now) = (self.group, self.now);
         let (open, engine) = self.replicas.with_engine(group).ok()?;
-        let due = match is_round {
-            true => write_back::due(&self.rounds.leader, self.config, (group, &open.replica)),
-            false => Vec::new(),
+        let mut due = match is_round {
+            true => WriteBack::of(&self.rounds.leader, self.config, (group, &open.replica)),
+            false => WriteBack::default(),
         };
         let sweeps = is_round
             && (open.replica.may_sweep() || !due.is_empty())
@@ -256,10 +256,12 @@ impl Turn<'_> {
         );
         runner.has_log = !self.disk.is_exhausted();
         if let Some(orphans) = &mut orphans {
-            let [swept, written] = runner.sweep(orphans, &due);
-            self.stats.swept += swept as u64;
-            self.stats.written_back += written as u64;
-            room.exclude(runner.size());
+            due.admit(&room);
+            let swept = runner.sweep(orphans, &mut due);
+            room.exclude(swept);
+            self.stats.swept += swept.effects as u64;
+            self.stats.written_back += due.effects as u64;
+            self.stats.failed_write_backs += due.failures;
         }
         if let Some(since) = rounds.short_of_answers.get(&group).filter(|_| is_round) {
             for request in abandoned_answers(replica, now, *since) {

@@ -3,7 +3,7 @@
 use ringfort_request::redis::Obstacle;
 use ringfort_request::redis::keys::Pages;
 
-use super::Pager;
+use super::{Pager, REPLAY_WORK};
 use crate::collection::fetching::FETCHES_MAX;
 use crate::collection::journal::{DESCRIPTOR, Journal, Replay};
 use crate::collection::stored::{self, ROOT, Root};
@@ -12,9 +12,6 @@ use crate::db::Db;
 use crate::error::{Error, Result};
 use crate::guard::TreeGuard;
 use crate::program_limits::nanos;
-
-/// The estimated time for one byte of a journal, in nanoseconds.
-const REPLAY_WORK: u64 = 3;
 
 impl Pager {
     /// Opens the tree with these pages, which this key has to hold. `is_kept`: the next attempt of the command gets this pager again.
@@ -90,9 +87,17 @@ impl Pager {
                     .take(FETCHES_MAX)
                     .for_each(|it| _ = db.prefetch_page((id, it)));
             }
-            let value = db.get_page((id, number))?.ok_or(Error::DAMAGED)?;
-            db.release_read(value.len());
+            let value = match db.get_page((id, number)) {
+                // An attempt that has made progress must not count as one that only waited for the disk.
+                Err(Error::Obstacle(Obstacle::Fetch)) if count > 0 && may_yield => {
+                    return Err(Obstacle::Replay.into());
+                }
+                value => value?.ok_or(Error::DAMAGED)?,
+            };
+            let before = self.slots.census().bytes;
             replay.add(&journal, &value, &mut self.slots)?;
+            db.release_read(value.len());
+            db.running.held_bytes += self.slots.census().bytes.saturating_sub(before);
             db.spend(REPLAY_WORK * value.len() as u64)?;
         }
         Ok(())

@@ -227,6 +227,18 @@ fn a_new_leader_reads_a_journal_in_slices_and_only_the_pages_that_it_needs() {
 }
 
 #[test]
+fn a_long_program_counts_each_copy_of_a_journal() {
+    let mut server = with_journal(5000);
+    (server.allows_long, server.leader.limits.bytes) = (true, 1 << 20);
+    let members = String::from_iter((0..5000).map(|member| format!(" {member:05}")));
+    server.run(&format!("SADD s{members}"));
+    (0..5000).step_by(50).for_each(|member| drop(server.run(&format!("SREM s {member:05}"))));
+    server.leader.limits.first_attempt = Duration::ZERO;
+    let reply = server.run(&format!("SINTERCARD 100{} LIMIT 1", " s".repeat(100)));
+    assert!(reply.contains("memory limit"), "{reply}");
+}
+
+#[test]
 fn open_trees_stay_within_their_memory_and_are_closed_when_unused() {
     let mut server = Server::new(1);
     server.leader.limits.open_bytes = 100 << 10;

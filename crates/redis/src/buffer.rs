@@ -26,13 +26,6 @@ const KEPT_BYTES_MAX: usize = 512 << 10;
 /// flushed its tables may have to copy them all.
 const IN_PLACE_BYTES_MAX: usize = 64 << 20;
 
-/// What the parent of a page records about the page.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Summary {
-    pub(crate) checksum: u32,
-    pub(crate) elements: u64,
-}
-
 /// The new state of a key.
 #[derive(Debug, Default)]
 pub(crate) struct Write {
@@ -41,7 +34,7 @@ pub(crate) struct Write {
     pub(crate) due: Option<ShardTime>,
     /// The key's state in the store, if the write may become a patch.
     pub(crate) base: Option<Stored>,
-    pub(crate) summary: Option<Summary>,
+    pub(crate) is_page: bool,
 }
 
 /// The last state of a key in a round.
@@ -53,8 +46,6 @@ pub(crate) struct Slot {
     pub(crate) due: Option<ShardTime>,
     /// The length of the value in the store.
     pub(crate) stored_len: Option<usize>,
-    /// The summary of a page, with which later commands neither hash nor parse the page again.
-    pub(crate) summary: Option<Summary>,
     /// The position of the stored value in [`Buffer::bases`].
     base: Option<usize>,
     /// The number of the command that wrote the slot.
@@ -261,18 +252,18 @@ impl Buffer {
         write: Write,
         mut origin: Origin,
     ) {
-        let Write { value, due, base, summary } = write;
+        let Write { value, due, base, is_page } = write;
         if let Some((base, value)) = base.zip(value.as_ref()).filter(|_| origin.base.is_none()) {
             self.totals.base_bytes +=
                 if base.value.as_ptr() == value.as_ptr() { 0 } else { base.value.len() };
-            self.totals.patched_bytes += summary.map_or(0, |_| base.value.len().min(value.len()));
+            self.totals.patched_bytes += usize::from(is_page) * base.value.len().min(value.len());
             origin.base = Some(self.bases.len());
             self.bases.push(Some(base));
             self.totals.bases += 1;
         }
         self.totals.bytes += value.as_ref().map_or(0, Bytes::len);
         let (command, Origin { stored_len, base }) = (self.command.command, origin);
-        let slot = Slot { value, edited: None, due, stored_len, summary, base, command };
+        let slot = Slot { value, edited: None, due, stored_len, base, command };
         let (place, earlier) = self.slots.insert(search, key, slot);
         match &earlier {
             Some(earlier) => self.totals.remove(earlier),

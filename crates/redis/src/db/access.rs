@@ -186,7 +186,7 @@ impl Db<'_> {
         let base =
             self.running.last_read.take_if(|(key, _)| *key == self.key).map(|(_, base)| base);
         let (value, due) = entry.map_or((None, None), |entry| (Some(entry.stored), entry.due));
-        Write { value, due, base, summary: None }
+        Write { value, due, base, is_page: false }
     }
 
     /// Returns the length of the earlier value.

@@ -1,10 +1,10 @@
 //! The reads and writes of the pages of collections.
 
 use bytes::Bytes;
-use ringfort_request::redis::{Obstacle, keys};
+use ringfort_request::redis::{Obstacle, Stored, keys};
 
 use super::{Db, READ_WORK, WRITE_WORK};
-use crate::buffer::{Origin, Summary, Write};
+use crate::buffer::{Origin, Write};
 use crate::error::Result;
 
 /// The id of a tree, and the number of one of its pages.
@@ -104,7 +104,6 @@ impl Db<'_> {
     }
 }
 
-fn page_write(value: Option<&Bytes>, base: Option<ringfort_request::redis::Stored>) -> Write {
-    let summary = Some(Summary { checksum: 0, elements: 0 });
-    Write { value: value.cloned(), due: None, base, summary }
+fn page_write(value: Option<&Bytes>, base: Option<Stored>) -> Write {
+    Write { value: value.cloned(), due: None, base, is_page: true }
 }

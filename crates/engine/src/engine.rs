@@ -106,7 +106,7 @@ pub trait StorageEngine: Send {
         &self,
         _groups: &mut dyn Iterator<Item = GroupId>,
         _range: Range<'_>,
-    ) -> Option<Vec<(&[u8], usize)>> {
+    ) -> Option<Vec<(Vec<u8>, usize)>> {
         None
     }
 

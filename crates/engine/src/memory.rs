@@ -1,8 +1,8 @@
 //! The memory engine: data in RAM, durable through the log and through snapshot files.
 //!
-//! A store has a hash table of records for point access, and a packed ordered index of their keys
-//! for scans ([`content`]). Each batch has a sequence number, and each record stores the number of
-//! the batch that wrote it. So a snapshot is only a sequence number. While it is read in key order,
+//! A store has an ordered index of its keys, into which short values are packed, and a record for
+//! each long value. Hash tables lead to both ([`content`]). Each value has a sequence number, which
+//! each snapshot raises. So a snapshot is only a sequence number. While it is read in key order,
 //! part by part ([`view`]), writers keep the records that it still needs ([`history`]). A flush
 //! writes such a snapshot to a file ([`flush`]). A restart loads the file ([`load`]), and the log
 //! is replayed from its position.
@@ -47,7 +47,7 @@ use crate::store::{
     CompletedFlush, EngineError, Generation, Range, Retention, ScanControl, SnapshotId, StoreSize,
     StreamError,
 };
-use crate::value::{RecordValue, Value};
+use crate::value::Value;
 
 /// Settings of a [`MemoryEngine`].
 #[derive(Clone, Copy, Debug)]
@@ -168,12 +168,11 @@ impl StorageEngine for MemoryEngine {
     }
 
     fn get(&self, group: GroupId, key: &[u8]) -> Result<Option<Value<'_>>, EngineError> {
-        let record = self.stores.get(group)?.content.find(key);
-        Ok(record.map(|record| Value::Record(RecordValue(record))))
+        Ok(self.stores.get(group)?.content.get(key))
     }
 
     fn head(&self, group: GroupId, key: &[u8]) -> Result<Option<ValueHead>, EngineError> {
-        Ok(self.stores.get(group)?.content.find(key).map(|record| ValueHead::of(record.value())))
+        Ok(self.stores.get(group)?.content.get(key).map(|value| ValueHead::of(&value)))
     }
 
     fn warm(&self, group: GroupId, prefix: &[u8], rests: &mut dyn Iterator<Item = &[u8]>) {
@@ -187,7 +186,7 @@ impl StorageEngine for MemoryEngine {
         &self,
         groups: &mut dyn Iterator<Item = GroupId>,
         range: Range<'_>,
-    ) -> Option<Vec<(&[u8], usize)>> {
+    ) -> Option<Vec<(Vec<u8>, usize)>> {
         // A scan reports a store that is missing.
         let indexes = groups.map(|group| Some(&self.stores.get(group).ok()?.content.index));
         Some(OrderedIndex::firsts(&indexes.collect::<Option<Vec<_>>>()?, range))

@@ -7,6 +7,10 @@ use ringfort_types::{Applied, GroupId};
 /// clients.
 pub const STORED_KEY_BYTES_MAX: usize = 16 << 10;
 
+/// Keys that begin with this byte are meant to be read in order, like an index of deadlines. The memory engine saves their place in its hash
+/// table, so a read of a single such key takes longer.
+pub const SCANNED_KEY_BYTE: u8 = 2;
+
 /// Longest value of a store, in bytes.
 pub const STORED_VALUE_BYTES_MAX: usize = 1 << 30;
 

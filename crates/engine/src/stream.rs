@@ -17,7 +17,7 @@ mod encode;
 mod layout;
 
 pub(crate) use decode::{Decoder, Sink};
-pub(crate) use encode::{Encoder, Frame};
+pub(crate) use encode::Encoder;
 pub(crate) use layout::{
     FILE_HEADER_BYTES, FORMAT_VERSION, Fault, StreamHeader, check_file_header, file_header,
 };

@@ -206,12 +206,12 @@ impl Listing {
 
     /// Asks only the shards that the page needs. `firsts` has the first key and the position of each shard that has a key. Called before the
     /// page is started.
-    pub(crate) fn narrow(&mut self, mut firsts: Vec<(&[u8], usize)>) {
+    pub(crate) fn narrow(&mut self, mut firsts: Vec<(Vec<u8>, usize)>) {
         let (needed, reverse) = (self.list.limit.saturating_add(1), self.list.reverse);
         if firsts.len() > needed {
             firsts.select_nth_unstable_by(needed, |a, b| if reverse { b.cmp(a) } else { a.cmp(b) });
             // If it is no key, the shard's scan reports that.
-            if let Ok(key) = Key::new(Bytes::copy_from_slice(firsts[needed].0)) {
+            if let Ok(key) = Key::new(Bytes::copy_from_slice(&firsts[needed].0)) {
                 let positions = firsts.drain(needed..).map(|(_, position)| position).collect();
                 self.sleeping = Some((PageShape::of(&self.list).rank(key), positions));
             }

@@ -63,6 +63,8 @@ pub(crate) const OUTAGES: &[u8] = &[0, 0x10];
 /// First byte of data keys.
 pub(crate) const DATA: u8 = 1;
 const EXPIRY: u8 = 2;
+// Only scans read the expiry keys, so they need no place in a hash table.
+const _: () = assert!(EXPIRY == ringfort_engine::SCANNED_KEY_BYTE);
 /// First byte of the keys of answers to writes with an idempotency key.
 pub(crate) const IDEMPOTENCY: u8 = 3;
 const SESSION: u8 = 4;

@@ -241,16 +241,16 @@ pub(crate) fn list(
 
 /// The first key that each group stores in the range of a query, with the group's position. It may have expired. Groups without one are
 /// left out. `None`: the engine cannot tell without scans.
-pub fn first_keys<'a>(
-    engine: &'a dyn StorageEngine,
+pub fn first_keys(
+    engine: &dyn StorageEngine,
     mut groups: impl Iterator<Item = GroupId>,
     query: &ListQuery,
-) -> Option<Vec<(&'a [u8], usize)>> {
+) -> Option<Vec<(Vec<u8>, usize)>> {
     let (start, end, name_at) = stored_range(query);
     let range = Range { start: &start, end: Some(&end), reverse: query.reverse };
     let mut firsts = engine.first_keys(&mut groups, range)?;
     for (key, _) in &mut firsts {
-        *key = key.get(name_at..)?;
+        key.drain(..name_at.min(key.len()));
     }
     Some(firsts)
 }

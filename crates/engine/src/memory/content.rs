@@ -1,18 +1,18 @@
-//! The content of one store: records by hash, keys in order, and open snapshots.
+//! The content of one store: keys in order, their values, and open snapshots.
 //!
 //! ```text
-//!  records   hash of key → record              point reads and writes
-//!  index     keys in order                     scans; changed only by new and deleted keys
+//!  index     keys in order, with short values  scans; point reads and writes of short values
+//!  records   hash of key → record              point reads and writes of long values
 //!  history   superseded records by key         only those that an open snapshot has not read yet
-//!  views     one per snapshot: its sequence number and the last key read
+//!  views     one per snapshot: its sequence number and the next key to read
 //! ```
 //!
 //! Invariants:
-//! - `records` and `index` have the same keys between two batches.
+//! - `records` has exactly the keys that have no value in `index`.
 //! - A record never changes while a snapshot needs it, so snapshots can share it.
-//! - `history` has each record that was written by batch `w`, superseded by batch `u`, and is
-//!   needed by a view: a view taken after batch `S`, with `w <= S < u`, that has not passed its
-//!   key. It has no record that no view needed when it was superseded.
+//! - `history` has each value that was written at sequence number `w`, superseded at `u`, and is
+//!   needed by a view: a view with the number `S`, with `w <= S < u`, that has not passed its
+//!   key. It has no value that no view needed when it was superseded.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,9 +22,13 @@ use ringfort_types::{Applied, GroupId};
 use super::history::History;
 use super::view::View;
 use crate::batch::{BodyPatch, WriteBatch, WriteOperation};
-use crate::records::{IndexBuilder, KeyHasher, OrderedIndex, PointTable, Record, Sequence};
+use crate::records::{
+    Entry, KeyHasher, OrderedIndex, PACKED_VALUE_BYTES_MAX, Packed, PointTable, Record, Sequence,
+    Spot, WARMED_KEYS,
+};
 use crate::store::{Range, ScanControl, SnapshotId, StoreSize};
 use crate::stream::StreamHeader;
+use crate::value::{RecordValue, Value};
 
 /// A longer key is loaded only when it is read.
 const WARMED_KEY_BYTES_MAX: usize = 256;
@@ -35,8 +39,9 @@ pub(super) struct Content {
     hasher: Arc<KeyHasher>,
     pub(super) applied: Applied,
     pub(super) size: StoreSize,
-    pub(super) sequence: Sequence,
-    pub(super) records: PointTable,
+    /// The sequence number of new writes. It is higher than that of every view.
+    sequence: Sequence,
+    records: PointTable,
     pub(super) index: OrderedIndex,
     pub(super) history: History,
     pub(super) views: BTreeMap<SnapshotId, View>,
@@ -47,79 +52,91 @@ impl Content {
     pub(super) fn new(group: GroupId, hasher: Arc<KeyHasher>) -> Self {
         Self {
             group,
+            index: OrderedIndex::new(Arc::clone(&hasher)),
             hasher,
             applied: Applied::default(),
             size: StoreSize::default(),
             sequence: Sequence::default(),
             records: PointTable::new(),
-            index: OrderedIndex::default(),
             history: History::default(),
             views: BTreeMap::new(),
         }
     }
 
-    /// Returns the record of a key.
+    /// Returns the value of a key.
     #[inline]
-    pub(super) fn find(&self, key: &[u8]) -> Option<&Record> {
-        self.records.find(self.hasher.hash(key), key)
+    pub(super) fn get(&self, key: &[u8]) -> Option<Value<'_>> {
+        let hash = self.hasher.hash(key);
+        match self.index.get(hash, key) {
+            Some(value) => Some(Value::Borrowed(value)),
+            None => self.records.find(hash, key).map(|record| Value::Record(RecordValue(record))),
+        }
+    }
+
+    /// Returns the value that belongs to an entry of the index, with the sequence number of its write.
+    #[inline]
+    pub(super) fn resolve<'a>(&'a self, entry: Entry<'a>, key: &[u8]) -> (Sequence, &'a [u8]) {
+        entry.written().unwrap_or_else(|| {
+            let record = self.records.find(self.hasher.hash(key), key);
+            let record = record.expect("a key without a packed value has a record");
+            (record.sequence(), record.value())
+        })
     }
 
     /// See [`StorageEngine::warm`](crate::StorageEngine::warm).
     pub(super) fn warm(&self, prefix: &[u8], rests: &mut dyn Iterator<Item = &[u8]>) {
         if prefix.is_empty() {
-            return self.records.warm(rests.map(|key| self.hasher.hash(key)));
+            return self.warm_hashes(rests.map(|key| self.hasher.hash(key)));
         }
         let mut joined = [0; WARMED_KEY_BYTES_MAX];
         let Some(start) = joined.get_mut(..prefix.len()) else { return };
         start.copy_from_slice(prefix);
-        self.records.warm(rests.filter_map(|rest| {
+        self.warm_hashes(rests.filter_map(|rest| {
             let key = joined.get_mut(..prefix.len() + rest.len())?;
             key[prefix.len()..].copy_from_slice(rest);
             Some(self.hasher.hash(key))
         }));
     }
 
+    fn warm_hashes(&self, mut all: impl Iterator<Item = u64>) {
+        let mut hashes = [0; WARMED_KEYS];
+        // A single lookup has no other lookup to overlap with.
+        while let count @ 2.. = hashes.iter_mut().zip(&mut all).map(|(to, hash)| *to = hash).count()
+        {
+            self.index.warm(&hashes[..count]);
+            self.records.warm(&hashes[..count]);
+        }
+    }
+
     /// Applies a batch.
     pub(super) fn write(&mut self, batch: &WriteBatch, scratch: &mut Vec<u8>) {
-        self.sequence = self.sequence.next();
-        // The last deleted key, which is still in the index. The next new key can often take its place there, as the next answer of a
-        // session does.
-        let mut deleted = None;
         for operation in batch.operations.iter() {
-            let (key, record) = match operation {
-                WriteOperation::Put { key, head, body } if self.overwrite(key, [head, body]) => {
-                    continue;
-                }
-                WriteOperation::Put { key, head, body } => {
-                    (key, Record::new(self.sequence, key, [head, body], scratch))
-                }
-                WriteOperation::Patch { key, head, patch } if self.patch(key, (head, patch)) => {
-                    continue;
-                }
+            match operation {
+                WriteOperation::Put { key, head, body } => self.set(key, [head, body], scratch),
+                WriteOperation::Patch { key, head, patch } if self.patch(key, (head, patch)) => {}
                 WriteOperation::Patch { key, head, patch } => {
-                    let old = self.find(key).map_or_default(Record::value);
-                    (key, Record::patched(self.sequence, key, old, (head, patch)))
+                    let old = self.get(key).unwrap_or(Value::Borrowed(&[]));
+                    self.put(Record::patched(self.sequence, key, &old, (head, patch)), scratch);
                 }
                 WriteOperation::Delete { key } => {
-                    if self.delete(key)
-                        && let Some(earlier) = deleted.replace(key)
-                    {
-                        self.index.remove(earlier);
-                    }
-                    continue;
-                }
-            };
-            if self.put(record) {
-                match deleted.take() {
-                    Some(old) => self.index.replace(old, key),
-                    None => self.index.insert(key),
+                    let spot = self.vacate(key, scratch);
+                    self.index.remove(spot, key);
                 }
             }
         }
-        if let Some(key) = deleted {
-            self.index.remove(key);
-        }
         self.applied = batch.applied;
+    }
+
+    #[inline]
+    fn set(&mut self, key: &[u8], value: [&[u8]; 2], scratch: &mut Vec<u8>) {
+        let value_len = value[0].len() + value[1].len();
+        if value_len <= PACKED_VALUE_BYTES_MAX {
+            let spot = self.vacate(key, scratch);
+            self.index.put(spot, key, Some(Packed { sequence: self.sequence, value }));
+            self.count(key.len() + value_len);
+        } else if !self.overwrite(key, value) {
+            self.put(Record::new(self.sequence, key, value, scratch), scratch);
+        }
     }
 
     /// Reuses a record if that is possible. A new record would mostly be memory that the processor has not cached.
@@ -134,44 +151,71 @@ impl Content {
 
     /// See [`StorageEngine::spare_bytes`](crate::StorageEngine::spare_bytes).
     pub(super) fn spare_bytes(&self, key: &[u8]) -> Option<usize> {
-        self.find(key).filter(|it| !is_needed(&self.views, it, self.sequence.next()))?.spare_bytes()
+        let record = self.records.find(self.hasher.hash(key), key);
+        record
+            .filter(|it| !is_needed(&self.views, key, it.sequence(), self.sequence))?
+            .spare_bytes()
     }
 
     /// Applies a patch in place. Returns false if the patch needs a copy.
     fn patch(&mut self, key: &[u8], patch: (&[u8], &BodyPatch)) -> bool {
         let Some(record) = self.records.find_mut(self.hasher.hash(key), key) else { return false };
         let old_len = record.value().len() as u64;
-        let is_patched =
-            !is_needed(&self.views, record, self.sequence) && record.patch(self.sequence, patch);
+        let is_patched = !is_needed(&self.views, key, record.sequence(), self.sequence)
+            && record.patch(self.sequence, patch);
         self.size.bytes = self.size.bytes - old_len + record.value().len() as u64;
         is_patched
     }
 
-    /// Returns whether the key is new. The caller then has to add it to the index.
-    fn put(&mut self, record: Record) -> bool {
-        self.size.bytes += record.joined().len() as u64;
-        let Some(old) = self.records.put(record, &self.hasher) else {
-            self.size.keys += 1;
-            return true;
-        };
-        self.supersede(old);
-        false
+    /// Sets a key to a record of its own.
+    fn put(&mut self, record: Record, scratch: &mut Vec<u8>) {
+        let key = record.key();
+        self.count(record.joined().len());
+        if let Some(current) = self.records.find_mut(self.hasher.hash(key), key) {
+            let old = std::mem::replace(current, record);
+            return self.supersede(old);
+        }
+        let spot = self.vacate(key, scratch);
+        self.index.put(spot, key, None);
+        self.records.put_new(record, &self.hasher);
     }
 
-    /// Returns whether the key existed. The caller then has to remove it from the index.
-    fn delete(&mut self, key: &[u8]) -> bool {
-        let Some(old) = self.records.remove(key, &self.hasher) else { return false };
-        self.size.keys -= 1;
-        self.supersede(old);
-        true
+    /// Supersedes the value of a key, if there is one. The caller then has to replace or remove the entry at the returned spot.
+    #[inline]
+    fn vacate(&mut self, key: &[u8], scratch: &mut Vec<u8>) -> Spot {
+        let hash = self.hasher.hash(key);
+        let spot = self.index.locate(hash, key);
+        match self.index.entry(spot).map(Entry::written) {
+            None => {}
+            Some(Some((written, value))) if is_needed(&self.views, key, written, self.sequence) => {
+                self.supersede(Record::new(written, key, [value, &[]], scratch));
+            }
+            Some(Some((_, value))) => self.uncount(key.len() + value.len()),
+            Some(None) => {
+                let old = self.records.remove(hash, key, &self.hasher);
+                self.supersede(old.expect("a key without a packed value has a record"));
+            }
+        }
+        spot
     }
 
     /// Keeps a replaced or deleted record if a snapshot still needs it.
     fn supersede(&mut self, old: Record) {
-        self.size.bytes -= old.joined().len() as u64;
-        if is_needed(&self.views, &old, self.sequence) {
+        self.uncount(old.joined().len());
+        if is_needed(&self.views, old.key(), old.sequence(), self.sequence) {
             self.history.keep(old, self.sequence);
         }
+    }
+
+    /// Adds a key that has so many bytes together with its value to the size.
+    fn count(&mut self, bytes: usize) {
+        self.size.keys += 1;
+        self.size.bytes += bytes as u64;
+    }
+
+    fn uncount(&mut self, bytes: usize) {
+        self.size.keys -= 1;
+        self.size.bytes -= bytes as u64;
     }
 
     /// Visits keys and values of a range in order.
@@ -180,14 +224,11 @@ impl Content {
         range: Range<'_>,
         visitor: &mut dyn FnMut(&[u8], &[u8]) -> ScanControl,
     ) {
-        for key in self.index.walk(range) {
-            if !range.contains(key) {
-                return;
-            }
-            let Some(record) = self.find(key) else {
-                unreachable!("a key of the index has a record");
-            };
-            if visitor(key, record.value()) == ScanControl::Stop {
+        let mut buffer = Vec::new();
+        for entry in self.index.walk(range) {
+            let key = entry.key(&mut buffer);
+            if !range.contains(key) || visitor(key, self.resolve(entry, key).1) == ScanControl::Stop
+            {
                 return;
             }
         }
@@ -197,6 +238,7 @@ impl Content {
     pub(super) fn add_view(&mut self, id: SnapshotId) {
         let header = StreamHeader { group: self.group, applied: self.applied, size: self.size };
         self.views.insert(id, View::new(self.sequence, header));
+        self.sequence = self.sequence.next();
     }
 
     /// Ends a snapshot and drops the records that only it needed.
@@ -214,41 +256,47 @@ impl Content {
     }
 }
 
-/// Whether a snapshot still has to read a record that the batch `until` supersedes.
-fn is_needed(views: &BTreeMap<SnapshotId, View>, record: &Record, until: Sequence) -> bool {
-    views.values().any(|view| view.needs(record.key(), record.sequence(), until))
+/// Whether a snapshot still has to read a value that was written at `from`, if a write at `until` supersedes it.
+#[inline]
+fn is_needed(
+    views: &BTreeMap<SnapshotId, View>,
+    key: &[u8],
+    from: Sequence,
+    until: Sequence,
+) -> bool {
+    views.values().any(|view| view.needs(key, from, until))
 }
 
 /// Builds a content from records in key order.
 pub(super) struct ContentBuilder {
     content: Content,
-    index: IndexBuilder,
+    /// The records of long values. Their table is built when their number is known.
+    records: Vec<Record>,
 }
 
 impl ContentBuilder {
     pub(super) fn new(group: GroupId, hasher: Arc<KeyHasher>) -> Self {
-        Self { content: Content::new(group, hasher), index: IndexBuilder::default() }
-    }
-
-    /// Reserves space for a number of records. Called before the first record.
-    pub(super) fn reserve(&mut self, records: usize) {
-        self.content.records = PointTable::with_capacity(records);
+        Self { content: Content::new(group, hasher), records: Vec::new() }
     }
 
     /// Appends a record whose key is larger than all earlier keys.
     pub(super) fn push(&mut self, key_len: usize, joined: &[u8]) {
-        let record = Record::from_joined(Sequence::default(), key_len, joined);
-        self.index.push(record.key());
-        let Content { records, hasher, size, .. } = &mut self.content;
-        size.keys += 1;
-        size.bytes += joined.len() as u64;
-        records.put_new(record, hasher);
+        let Content { index, hasher, sequence, .. } = &mut self.content;
+        let (key, value) = joined.split_at(key_len);
+        let packed = (value.len() <= PACKED_VALUE_BYTES_MAX).then(|| (*sequence, value).into());
+        if packed.is_none() {
+            self.records.push(Record::from_joined(*sequence, key_len, joined));
+        }
+        index.put(index.end(hasher.hash(key)), key, packed);
+        self.content.count(joined.len());
     }
 
     /// Returns the content with its applied position.
-    pub(super) fn finish(mut self, applied: Applied) -> Content {
-        self.content.index = self.index.finish();
-        self.content.applied = applied;
-        self.content
+    pub(super) fn finish(self, applied: Applied) -> Content {
+        let mut records: PointTable = PointTable::with_capacity(self.records.len());
+        for record in self.records {
+            records.put_new(record, &self.content.hasher);
+        }
+        Content { applied, records, ..self.content }
     }
 }

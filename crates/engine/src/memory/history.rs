@@ -1,7 +1,7 @@
 //! Records that were overwritten or deleted while a snapshot still needs them.
 //!
-//! A record written by batch `w` and superseded by batch `u` belongs to a snapshot taken after
-//! batch `S` if `w <= S < u`. So a snapshot sees at most one superseded record of a key.
+//! A record written at sequence number `w` and superseded at `u` belongs to a snapshot with the
+//! number `S` if `w <= S < u`. So a snapshot sees at most one superseded record of a key.
 
 use std::borrow::Borrow;
 use std::cmp::Ordering;
@@ -10,7 +10,7 @@ use std::ops::Bound;
 
 use crate::records::{Record, Sequence};
 
-/// A record and the batch that superseded it.
+/// A record and the sequence number at which it was superseded.
 struct Superseded {
     record: Record,
     until: Sequence,
@@ -65,7 +65,7 @@ pub(super) struct History {
 }
 
 impl History {
-    /// Adds a record that was superseded by batch `until`.
+    /// Adds a record that was superseded at `until`.
     pub(super) fn keep(&mut self, record: Record, until: Sequence) {
         self.records += 1;
         let superseded = Superseded { record: record.clone(), until };
@@ -76,7 +76,7 @@ impl History {
         }
     }
 
-    /// Returns the superseded record of a key that a snapshot taken after batch `at` sees.
+    /// Returns the superseded record of a key that the snapshot with the sequence number `at` sees.
     pub(super) fn visible(&self, key: &[u8], at: Sequence) -> Option<&Record> {
         if self.keys.is_empty() {
             return None;
@@ -91,8 +91,8 @@ impl History {
         SupersededKeys(self.keys.range::<[u8], _>((from, Bound::Unbounded)))
     }
 
-    /// Drops each record for which `needed` returns false. Its arguments are the key, the batch
-    /// that wrote the record, and the batch that superseded it.
+    /// Drops each record for which `needed` returns false. Its arguments are the key, and the
+    /// sequence numbers at which the record was written and superseded.
     pub(super) fn retain(&mut self, needed: impl Fn(&[u8], Sequence, Sequence) -> bool) {
         let mut records = 0;
         self.keys.retain(|key, versions| {

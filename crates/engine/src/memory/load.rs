@@ -17,10 +17,6 @@ use crate::stream::{
 /// Size of one read.
 const READ_BYTES: usize = 256 << 10;
 
-/// Most records for which space is reserved from the header alone. If the header claims more, the
-/// table grows as they arrive.
-const RESERVE_RECORDS_MAX: u64 = 4 << 20;
-
 /// Builds a content from the records of a stream.
 struct Loader {
     group: GroupId,
@@ -39,8 +35,6 @@ impl Sink for Loader {
         if header.group != self.group {
             return Err(format!("it belongs to group {}, not {}", header.group, self.group));
         }
-        let records = header.size.keys.min(RESERVE_RECORDS_MAX);
-        self.builder.reserve(usize::try_from(records).unwrap_or(0));
         Ok(())
     }
 

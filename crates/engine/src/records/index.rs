@@ -1,314 +1,403 @@
-//! The ordered index: all keys of a store, sorted and packed. It has no values and no pointers, so
-//! an overwrite does not change it, and it needs little more memory than the bytes of the keys.
+//! The ordered index: all keys of a store in sorted [leaves](super::leaf), together with the values that are short.
 //!
 //! ```text
-//!  separator   block
-//!  ""       →  | apple | apricot | fig |
-//!  "k"      →  | kiwi | lemon |              a separator is at most the first key of its block
-//!  "p"      →  | pear | plum | quince |      and larger than every key before it
+//!  separators    leaves                              locators
+//!  ""        →   0: | apple | apricot | fig |    ←   hash of fig: leaf 0, slot 1
+//!  "g"       →   2: | kiwi | lemon |             ←   hash of lemon: leaf 2, slot 0
+//!  "m"       →   1: | pear | plum | quince |
 //! ```
 //!
-//! Invariants:
-//! - The first separator is empty.
-//! - No block is empty.
-//! - A block of several keys has at most [`BLOCK_BYTES_MAX`] bytes.
+//! A key is found in order through the separators. A key with a packed value is also found by its hash, through a [locator](super::locators). So reads and
+//! overwrites need no search, and the key is stored only once.
 //!
-//! If a block shrinks below a quarter of that, it is merged with a neighbour, provided that both
-//! together fill at most three quarters. So deletions free memory, and a merged block is not split
-//! again at once.
+//! Invariants:
+//! - The first separator is empty. Each other one is larger than every key before its leaf, and at most the first key of its leaf.
+//! - A leaf is empty only if it is the only leaf.
+//! - Exactly the keys with a packed value have a locator, except those that begin with [`SCANNED_KEY_BYTE`].
+//!
+//! A sparse leaf is merged with a neighbour, provided that both together leave space for further keys. So deletions free memory, and a
+//! merged leaf is not split again at once.
 
-use std::collections::BTreeMap;
-use std::collections::btree_map;
+use std::collections::{BTreeMap, btree_map};
+use std::hint::black_box;
 use std::ops::Bound;
+use std::sync::Arc;
 
-use super::block::{BLOCK_BYTES_MAX, Block};
-use crate::store::Range;
+use super::hash::KeyHasher;
+use super::leaf::{Entry, Leaf, Packed, SLOTS, Slot};
+use super::locators::{LeafId, Locator, Locators};
+use super::record::assert_key_len;
+use super::table::{PointTable, WARMED_KEYS};
+use super::template::common_len;
+use crate::store::{Range, SCANNED_KEY_BYTE};
 
-const MERGE_BELOW: usize = BLOCK_BYTES_MAX / 4;
-const MERGED_BYTES_MAX: usize = BLOCK_BYTES_MAX / 4 * 3;
-
-/// The number of blocks that are searched side by side.
+/// The number of leaves that are searched side by side.
 const SEARCHES: usize = 16;
 
-/// Sorted keys without duplicates.
-#[derive(Default)]
+/// Sorted keys without duplicates, each with a short value or without a value.
 pub(crate) struct OrderedIndex {
-    blocks: BTreeMap<Box<[u8]>, Block>,
+    hasher: Arc<KeyHasher>,
+    separators: BTreeMap<Box<[u8]>, LeafId>,
+    leaves: Leaves,
+    locators: PointTable<Locators>,
+}
+
+/// Where a key is in an index, or where it belongs. Any change of the index outdates a spot.
+#[derive(Clone, Copy)]
+pub(crate) struct Spot {
+    hash: u64,
+    leaf: LeafId,
+    /// The slot of the key, or else the position for it.
+    found: Result<Slot, usize>,
+}
+
+/// The leaves by their ids. The id of a removed leaf is used again.
+#[derive(Default)]
+struct Leaves {
+    all: Vec<Option<Box<Leaf>>>,
+    free: Vec<LeafId>,
 }
 
 impl OrderedIndex {
-    /// Inserts a key that does not exist yet.
+    /// An empty index.
+    pub(crate) fn new(hasher: Arc<KeyHasher>) -> Self {
+        let mut leaves = Leaves::default();
+        let separators = BTreeMap::from([(Box::default(), leaves.add(Leaf::new()))]);
+        Self { hasher, separators, leaves, locators: PointTable::new() }
+    }
+
+    /// Returns the value of a key, if that value is packed.
+    #[inline]
+    pub(crate) fn get(&self, hash: u64, key: &[u8]) -> Option<&[u8]> {
+        match is_scanned(key) {
+            true => self.entry(self.seek(hash, key))?.value(),
+            false => self.find(hash, key)?.1.value(),
+        }
+    }
+
+    /// Returns the spot of a key.
+    #[inline]
+    pub(crate) fn locate(&self, hash: u64, key: &[u8]) -> Spot {
+        let found = if is_scanned(key) { None } else { self.find(hash, key) };
+        match found {
+            Some((locator, _)) => Spot { hash, leaf: locator.leaf(), found: Ok(locator.slot()) },
+            None => self.seek(hash, key),
+        }
+    }
+
+    /// Returns the spot of a key that is larger than all keys of the index.
+    pub(crate) fn end(&self, hash: u64) -> Spot {
+        let (_, leaf) = self.separators.last_key_value().expect("an index has a leaf");
+        Spot { hash, leaf: *leaf, found: Err(self.leaves[*leaf].slots().len()) }
+    }
+
+    /// Returns the entry at a spot, if the key exists.
+    #[inline]
+    pub(crate) fn entry(&self, spot: Spot) -> Option<Entry<'_>> {
+        Some(self.leaves[spot.leaf].entry(spot.found.ok()?))
+    }
+
+    /// Inserts a key at its spot, or replaces its value there.
+    ///
+    /// # Panics
+    /// The key is empty or too long for a store, or the value is too long to be packed.
+    pub(crate) fn put(&mut self, spot: Spot, key: &[u8], value: Option<Packed<'_>>) {
+        let leaf = &mut self.leaves[spot.leaf];
+        let (slot, had_value) = match spot.found {
+            Ok(slot) => (slot, leaf.replace(slot, value)),
+            Err(position) if leaf.is_full() => {
+                self.split(spot.leaf, position, key);
+                return self.put(self.seek(spot.hash, key), key, value);
+            }
+            Err(position) => {
+                assert_key_len(key.len());
+                (leaf.insert(position, key, value), false)
+            }
+        };
+        if had_value != value.is_some() && !is_scanned(key) {
+            let locator = Locator::new(spot.hash, spot.leaf, slot);
+            match had_value {
+                true => self.remove_locator(spot.hash, locator),
+                false => self.locators.put_new(locator, &self.hasher),
+            }
+        }
+    }
+
+    /// Inserts a key that does not exist yet, without a value.
     pub(crate) fn insert(&mut self, key: &[u8]) {
-        let Some(block) = self.block_mut(key) else {
-            let mut block = Block::default();
-            block.insert(0, key);
-            self.blocks.insert(Box::default(), block);
-            return;
-        };
-        let Err(position) = block.search(key) else {
-            unreachable!("the index has the same keys as the records");
-        };
-        block.insert(position, key);
-        if !block.fits() {
-            // Keys inserted in order leave full blocks behind. Other insertions halve the block.
-            let appended = position + 1 == block.len();
-            let at = if appended { position } else { block.middle() };
-            let mut separators = Vec::new();
-            split(block, at, &mut separators);
-            self.blocks.extend(separators);
+        // Such a key gets no locator, so its hash does not matter.
+        self.put(self.seek(0, key), key, None);
+    }
+
+    /// Removes the key at a spot, if it exists.
+    pub(crate) fn remove(&mut self, spot: Spot, key: &[u8]) {
+        let Ok(slot) = spot.found else { return };
+        if self.leaves[spot.leaf].entry(slot).value().is_some() && !is_scanned(key) {
+            self.remove_locator(spot.hash, Locator::new(spot.hash, spot.leaf, slot));
+        }
+        self.leaves[spot.leaf].remove(slot);
+        if self.leaves[spot.leaf].is_sparse() && self.separators.len() > 1 {
+            self.merge_leaf_of(key);
         }
     }
 
-    /// Removes a key that exists.
-    pub(crate) fn remove(&mut self, key: &[u8]) {
-        let found = self.block_mut(key).and_then(|block| Some((block.search(key).ok()?, block)));
-        let Some((position, block)) = found else {
-            unreachable!("the index has the same keys as the records");
-        };
-        block.remove(position);
-        if block.is_empty() {
-            self.remove_block_of(key);
-        } else if block.byte_len() < MERGE_BELOW {
-            self.merge_block_of(key);
+    /// Like [`PointTable::warm`] for packed values.
+    pub(crate) fn warm(&self, hashes: &[u64]) {
+        black_box(
+            hashes.iter().fold(0, |sum, hash| sum ^ self.locators.segment(*hash).touch(*hash)),
+        );
+        let mut places = [None; WARMED_KEYS];
+        for (place, hash) in places.iter_mut().zip(hashes) {
+            let locator = self.locators.segment(*hash).matches(*hash).next();
+            *place = locator.map(|locator| (&self.leaves[locator.leaf()], locator.slot()));
         }
+        let places = || places[..hashes.len()].iter().flatten();
+        black_box(places().fold(0, |sum, (leaf, slot)| sum ^ leaf.touch_fields(*slot)));
+        black_box(places().fold(0, |sum, (leaf, slot)| sum ^ leaf.touch(*slot)));
     }
 
-    /// Removes a key that exists, and inserts one that does not exist then. If the new key is as long as the old key and directly follows
-    /// it, no other key has to move.
-    pub(crate) fn replace(&mut self, old: &[u8], new: &[u8]) {
-        let may_follow = old.len() == new.len() && old < new;
-        if !(may_follow && self.block_mut(old).is_some_and(|block| block.raise(old, new))) {
-            self.remove(old);
-            self.insert(new);
-        }
-    }
-
-    /// Iterates over keys from a bound on, in order.
-    pub(crate) fn range(&self, from: Bound<&[u8]>) -> Keys<'_> {
+    /// Iterates over the entries from a bound on, in order.
+    pub(crate) fn range(&self, from: Bound<&[u8]>) -> Entries<'_> {
         let start = match from {
             Bound::Included(key) | Bound::Excluded(key) => key,
             Bound::Unbounded => &[],
         };
-        let Some((separator, _)) = self.entry_at(start) else {
-            return Keys {
-                blocks: self.blocks.range::<[u8], _>(..),
-                current: None,
-                reverse: false,
-            };
+        let (separator, id) = self.leaf_of(start);
+        let leaf = &self.leaves[id];
+        let position = match (leaf.search(start), from) {
+            (Ok(position), Bound::Excluded(_)) => position + 1,
+            (Ok(position) | Err(position), _) => position,
         };
-        let from_block = (Bound::Included(separator), Bound::Unbounded);
-        let mut blocks = self.blocks.range::<[u8], _>(from_block);
-        let current = blocks.next().map(|(_, block)| {
-            let position = match (block.search(start), from) {
-                (Ok(position), Bound::Excluded(_)) => position + 1,
-                (Ok(position) | Err(position), _) => position,
-            };
-            (block, position)
-        });
-        Keys { blocks, current, reverse: false }
+        let rest = self.separators.range::<[u8], _>((Bound::Excluded(separator), Bound::Unbounded));
+        Entries { leaves: &self.leaves, rest, current: Some((leaf, position)), reverse: false }
     }
 
-    /// Iterates over keys in the order of a range, from its first one on. The caller stops at its other bound.
-    pub(crate) fn walk(&self, range: Range<'_>) -> Keys<'_> {
+    /// Iterates over the entries in the order of a range, from its first key on. The caller stops at its other bound.
+    pub(crate) fn walk(&self, range: Range<'_>) -> Entries<'_> {
         if !range.reverse {
             return self.range(Bound::Included(range.start));
         }
         let below = range.end.map_or(Bound::Unbounded, Bound::Excluded);
-        let mut blocks = self.blocks.range::<[u8], _>((Bound::Unbounded, below));
-        let current = blocks.next_back().map(|(_, block)| {
-            let (Ok(behind) | Err(behind)) =
-                range.end.map_or(Ok(block.len()), |end| block.search(end));
-            (block, behind)
+        let mut rest = self.separators.range::<[u8], _>((Bound::Unbounded, below));
+        let current = rest.next_back().map(|(_, id)| {
+            let leaf = &self.leaves[*id];
+            let (Ok(position) | Err(position)) =
+                range.end.map_or(Ok(leaf.slots().len()), |end| leaf.search(end));
+            (leaf, position)
         });
-        Keys { blocks, current, reverse: true }
+        Entries { leaves: &self.leaves, rest, current, reverse: true }
     }
 
     /// The first key of a range in each index that has one, with the position of the index.
-    pub(crate) fn firsts<'a>(indexes: &[&'a Self], range: Range<'_>) -> Vec<(&'a [u8], usize)> {
-        let mut firsts = Vec::new();
+    pub(crate) fn firsts(indexes: &[&Self], range: Range<'_>) -> Vec<(Vec<u8>, usize)> {
+        let (mut firsts, mut key) = (Vec::new(), Vec::new());
         for (chunk, indexes) in indexes.chunks(SEARCHES).enumerate() {
-            let block_of = |at: usize| {
-                Some(indexes.get(at).filter(|_| !range.reverse)?.entry_at(range.start)?.1)
+            let leaf_of = |at: usize| {
+                let index = indexes.get(at).filter(|_| !range.reverse)?;
+                Some(&index.leaves[index.leaf_of(range.start).1])
             };
-            let found =
-                Block::first_of_each::<SEARCHES>(std::array::from_fn(block_of), range.start);
+            let found = Leaf::first_of_each::<SEARCHES>(std::array::from_fn(leaf_of), range.start);
             for (position, (index, found)) in (chunk * SEARCHES..).zip(indexes.iter().zip(found)) {
                 let first = found.or_else(|| index.walk(range).next());
-                firsts.extend(first.filter(|key| range.contains(key)).map(|key| (key, position)));
+                if first.is_some_and(|first| range.contains(first.key(&mut key))) {
+                    firsts.push((std::mem::take(&mut key), position));
+                }
             }
         }
         firsts
     }
 
-    fn entry_at(&self, key: &[u8]) -> Option<(&[u8], &Block)> {
-        let up_to = (Bound::Unbounded, Bound::Included(key));
-        let (separator, block) = self.blocks.range::<[u8], _>(up_to).next_back()?;
-        Some((separator, block))
+    /// Finds a key through its locator.
+    #[inline]
+    fn find(&self, hash: u64, key: &[u8]) -> Option<(Locator, Entry<'_>)> {
+        self.locators.segment(hash).matches(hash).find_map(|locator| {
+            let entry = self.leaves[locator.leaf()].entry(locator.slot());
+            entry.compare(key).is_eq().then_some((locator, entry))
+        })
     }
 
-    fn block_mut(&mut self, key: &[u8]) -> Option<&mut Block> {
-        let up_to = (Bound::Unbounded, Bound::Included(key));
-        let (_, block) = self.blocks.range_mut::<[u8], _>(up_to).next_back()?;
-        Some(block)
+    /// Finds a key through the separators.
+    fn seek(&self, hash: u64, key: &[u8]) -> Spot {
+        let (_, id) = self.leaf_of(key);
+        let leaf = &self.leaves[id];
+        Spot { hash, leaf: id, found: leaf.search(key).map(|position| leaf.slots()[position]) }
     }
 
-    fn remove_block_of(&mut self, key: &[u8]) {
-        let Some((separator, _)) = self.entry_at(key) else {
-            return;
-        };
-        let separator: Box<[u8]> = separator.into();
-        self.blocks.remove(&separator);
-        if separator.is_empty()
-            && let Some((_, first)) = self.blocks.pop_first()
-        {
-            self.blocks.insert(Box::default(), first);
+    /// The leaf to which a key belongs, with its separator.
+    fn leaf_of(&self, key: &[u8]) -> (&[u8], LeafId) {
+        let mut up_to = self.separators.range::<[u8], _>((Bound::Unbounded, Bound::Included(key)));
+        let (separator, id) = up_to.next_back().expect("the first separator is empty");
+        (separator, *id)
+    }
+
+    fn remove_locator(&mut self, hash: u64, locator: Locator) {
+        self.locators.segment_mut(hash).remove(locator);
+        self.locators.count_removal(&self.hasher);
+    }
+
+    /// Splits a full leaf, in which a new key belongs at a position.
+    fn split(&mut self, id: LeafId, position: usize, new_key: &[u8]) {
+        let left = &mut self.leaves[id];
+        // Keys that are inserted in order leave full leaves behind. Other insertions halve the leaf.
+        let at = if position == left.slots().len() { position } else { left.slots().len() / 2 };
+        let right = left.split_off(at);
+        let (mut separator, mut key) = (Vec::new(), Vec::new());
+        left.entry(left.slots()[at - 1]).key(&mut separator);
+        raise(&mut separator, right.at(0).map_or(new_key, |first| first.key(&mut key)));
+        let right_id = self.leaves.add(right);
+        self.separators.insert(separator.as_slice().into(), right_id);
+
+        let right = &self.leaves[right_id];
+        let mut hashes = [None; SLOTS];
+        for (hash, slot) in hashes.iter_mut().zip(right.slots()) {
+            *hash = located_hash(right.entry(*slot), &self.hasher, &mut key);
+        }
+        // In a loop of their own, the reads of the buckets wait for memory at the same time.
+        let touch = |hash: &u64| self.locators.segment(*hash).touch(*hash);
+        black_box(hashes.iter().flatten().fold(0, |sum, hash| sum ^ touch(hash)));
+        for (hash, slot) in hashes.into_iter().zip(right.slots()) {
+            let Some(hash) = hash else { continue };
+            let [old, new] = [id, right_id].map(|leaf| Locator::new(hash, leaf, *slot));
+            self.locators.segment_mut(hash).replace(old, new);
         }
     }
 
-    /// Merges the small block of a key with its successor or predecessor, if both fit into one
-    /// block.
-    fn merge_block_of(&mut self, key: &[u8]) {
-        let Some((separator, block)) = self.entry_at(key) else {
-            return;
+    /// Merges the sparse leaf of a key with its successor or predecessor, if both fit into one leaf. Removes the leaf if it is empty.
+    fn merge_leaf_of(&mut self, key: &[u8]) {
+        let (separator, id) = self.leaf_of(key);
+        let leaf = &self.leaves[id];
+        let fits = |other: &LeafId| leaf.slots().is_empty() || leaf.can_merge(&self.leaves[*other]);
+        let neighbours = |bounds| self.separators.range::<[u8], _>(bounds);
+        let next = neighbours((Bound::Excluded(separator), Bound::Unbounded)).next();
+        let previous = || neighbours((Bound::Unbounded, Bound::Excluded(separator))).next_back();
+        let (left, right): (Box<[u8]>, Box<[u8]>) = match next.filter(|(_, other)| fits(other)) {
+            Some((next, _)) => (separator.into(), next.clone()),
+            None => match previous().filter(|(_, other)| fits(other)) {
+                Some((previous, _)) => (previous.clone(), separator.into()),
+                None => return,
+            },
         };
-        let fits = |other: &Block| block.byte_len() + other.byte_len() <= MERGED_BYTES_MAX;
-        let after = (Bound::Excluded(separator), Bound::Unbounded);
-        let before = (Bound::Unbounded, Bound::Excluded(separator));
-        let next = self.blocks.range::<[u8], _>(after).next();
-        let previous = self.blocks.range::<[u8], _>(before).next_back();
-        let (left, right): (Box<[u8]>, Box<[u8]>) = match (next, previous) {
-            (Some((next, other)), _) if fits(other) => (separator.into(), next.clone()),
-            (_, Some((previous, other))) if fits(other) => (previous.clone(), separator.into()),
-            _ => return,
+        let (Some(right), Some(left)) =
+            (self.separators.remove(&right), self.separators.get_mut(&left))
+        else {
+            unreachable!("both separators exist");
         };
-        if let Some(right) = self.blocks.remove(&right)
-            && let Some(left) = self.blocks.get_mut(&left)
-        {
-            left.append(&right);
-        }
+        // The entries of the sparse leaf move to the other leaf, which takes over the range of both.
+        let (target, is_in_front) = if *left == id { (right, true) } else { (*left, false) };
+        *left = target;
+        self.move_entries(id, target, is_in_front);
     }
 
-    /// Allocated bytes of all blocks, without the nodes of the tree.
-    #[cfg(test)]
-    fn allocated(&self) -> usize {
-        self.blocks.values().map(Block::allocated).sum()
-    }
-
-    #[cfg(test)]
-    fn check(&self) {
-        let mut last: Option<Vec<u8>> = None;
-        for (number, (separator, block)) in self.blocks.iter().enumerate() {
-            assert_eq!(separator.is_empty(), number == 0);
-            assert!(!block.is_empty());
-            assert!(block.fits());
-            assert!(last.as_deref() < Some(separator) || number == 0);
-            for position in 0..block.len() {
-                let key = block.get(position).unwrap();
-                assert!(key >= &**separator);
-                assert!(last.as_deref() < Some(key));
-                last = Some(key.to_vec());
+    /// Removes a leaf, and inserts its entries before or after those of another leaf.
+    fn move_entries(&mut self, source_id: LeafId, target_id: LeafId, is_in_front: bool) {
+        let (source, mut key) = (self.leaves.remove(source_id), Vec::new());
+        let target = &mut self.leaves[target_id];
+        let start = if is_in_front { 0 } else { target.slots().len() };
+        for (position, old_slot) in (start..).zip(source.slots()) {
+            let entry = source.entry(*old_slot);
+            let value = entry.written().map(Packed::from);
+            let slot = target.insert(position, entry.key(&mut key), value);
+            if let Some(hash) = located_hash(entry, &self.hasher, &mut key) {
+                let old = Locator::new(hash, source_id, *old_slot);
+                self.locators.segment_mut(hash).replace(old, Locator::new(hash, target_id, slot));
             }
         }
     }
 }
 
-/// Splits a block at a position. Splits the parts again if they are still too large, which can
-/// happen with very long keys.
-fn split(left: &mut Block, at: usize, parts: &mut Vec<(Box<[u8]>, Block)>) {
-    let mut right = left.split_off(at);
-    let separator = separator_between(left, &right);
-    for part in [left, &mut right] {
-        if !part.fits() {
-            split(part, part.middle(), parts);
-        }
+#[inline]
+fn is_scanned(key: &[u8]) -> bool {
+    key.first() == Some(&SCANNED_KEY_BYTE)
+}
+
+/// The hash of an entry's key, if the entry has a locator.
+fn located_hash(entry: Entry<'_>, hasher: &KeyHasher, buffer: &mut Vec<u8>) -> Option<u64> {
+    entry.value()?;
+    let key = entry.key(buffer);
+    (!is_scanned(key)).then(|| hasher.hash(key))
+}
+
+/// Turns a key into the smallest of the shortest separators between that key and a larger key. If the separator were closer to the larger
+/// key, keys that arrive in descending order would each split the same full leaf.
+fn raise(key: &mut Vec<u8>, larger: &[u8]) {
+    let common = common_len(key, larger);
+    let next = key.get(common).map_or(0, |byte| byte + 1);
+    key.truncate(common);
+    key.push(next);
+}
+
+impl Leaves {
+    fn add(&mut self, leaf: Leaf) -> LeafId {
+        let id = self.free.pop().unwrap_or_else(|| {
+            self.all.push(None);
+            LeafId::new(self.all.len() - 1)
+        });
+        self.all[id.number()] = Some(Box::new(leaf));
+        id
     }
-    parts.push((separator, right));
+
+    fn remove(&mut self, id: LeafId) -> Box<Leaf> {
+        self.free.push(id);
+        self.all[id.number()].take().expect("the leaf exists")
+    }
 }
 
-/// Returns the shortest separator that is larger than every key on the left and not larger than any
-/// key on the right.
-fn separator_between(left: &Block, right: &Block) -> Box<[u8]> {
-    let (last, first) = (left.last().unwrap_or_default(), right.get(0).unwrap_or_default());
-    let common = last.iter().zip(first).take_while(|(a, b)| a == b).count();
-    first[..common + 1].into()
+impl std::ops::Index<LeafId> for Leaves {
+    type Output = Leaf;
+
+    #[inline]
+    fn index(&self, id: LeafId) -> &Leaf {
+        self.all[id.number()].as_ref().expect("the leaf exists")
+    }
 }
 
-/// Iterator over keys in order. Created by [`OrderedIndex::range`].
-pub(crate) struct Keys<'a> {
-    blocks: btree_map::Range<'a, Box<[u8]>, Block>,
-    /// A block, and the number of its keys below the position.
-    current: Option<(&'a Block, usize)>,
+impl std::ops::IndexMut<LeafId> for Leaves {
+    #[inline]
+    fn index_mut(&mut self, id: LeafId) -> &mut Leaf {
+        self.all[id.number()].as_mut().expect("the leaf exists")
+    }
+}
+
+/// Iterator over entries in the order of their keys. Created by [`OrderedIndex::range`] and [`OrderedIndex::walk`].
+pub(crate) struct Entries<'a> {
+    leaves: &'a Leaves,
+    /// The leaves that are still to be visited.
+    rest: btree_map::Range<'a, Box<[u8]>, LeafId>,
+    /// A leaf, and the number of its keys below the position.
+    current: Option<(&'a Leaf, usize)>,
     reverse: bool,
 }
 
-impl<'a> Keys<'a> {
-    fn previous(&mut self) -> Option<&'a [u8]> {
+impl<'a> Entries<'a> {
+    fn previous(&mut self) -> Option<Entry<'a>> {
         loop {
-            let (block, position) = self.current.as_mut()?;
+            let (leaf, position) = self.current.as_mut()?;
             if let Some(before) = position.checked_sub(1) {
                 *position = before;
-                return block.get(before);
+                return leaf.at(before);
             }
-            self.current = self.blocks.next_back().map(|(_, block)| (block, block.len()));
+            let leaf = self.rest.next_back().map(|(_, id)| &self.leaves[*id]);
+            self.current = leaf.map(|leaf| (leaf, leaf.slots().len()));
         }
     }
 }
 
-impl<'a> Iterator for Keys<'a> {
-    type Item = &'a [u8];
+impl<'a> Iterator for Entries<'a> {
+    type Item = Entry<'a>;
 
     #[inline]
-    fn next(&mut self) -> Option<&'a [u8]> {
+    fn next(&mut self) -> Option<Entry<'a>> {
         if self.reverse {
             return self.previous();
         }
         loop {
-            let (block, position) = self.current.as_mut()?;
-            if let Some(key) = block.get(*position) {
+            let (leaf, position) = self.current.as_mut()?;
+            if let Some(entry) = leaf.at(*position) {
                 *position += 1;
-                return Some(key);
+                return Some(entry);
             }
-            self.current = self.blocks.next().map(|(_, block)| (block, 0));
+            self.current = self.rest.next().map(|(_, id)| (&self.leaves[*id], 0));
         }
-    }
-}
-
-/// Builds an index from keys in order. Its blocks are full. The first insertion into a block splits
-/// it.
-#[derive(Default)]
-pub(crate) struct IndexBuilder {
-    index: OrderedIndex,
-    separator: Box<[u8]>,
-    block: Block,
-}
-
-impl IndexBuilder {
-    /// Appends a key that is larger than all others.
-    pub(crate) fn push(&mut self, key: &[u8]) {
-        if self.block.byte_len() + key.len() > BLOCK_BYTES_MAX && !self.block.is_empty() {
-            let mut next = Block::default();
-            next.push(key);
-            let separator = separator_between(&self.block, &next);
-            self.seal();
-            (self.separator, self.block) = (separator, next);
-        } else {
-            self.block.push(key);
-        }
-    }
-
-    fn seal(&mut self) {
-        let mut block = std::mem::take(&mut self.block);
-        block.shrink_to_fit();
-        let separator = std::mem::take(&mut self.separator);
-        self.index.blocks.insert(separator, block);
-    }
-
-    /// Returns the index.
-    pub(crate) fn finish(mut self) -> OrderedIndex {
-        if !self.block.is_empty() {
-            self.seal();
-        }
-        self.index
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!  8 bytes   reference count
-//!  8 bytes   sequence number of the batch << 16 | length of the key      (Header)
+//!  8 bytes   sequence number of the write << 16 | length of the key      (Header)
 //!  8 bytes   length of key and value together
 //!  n bytes   key, then value; in a [large] record, with free space around them
 //! ```
@@ -21,14 +21,13 @@ const KEY_LEN_MASK: u64 = (1 << KEY_LEN_BITS) - 1;
 
 const _: () = assert!(STORED_KEY_BYTES_MAX < 1 << KEY_LEN_BITS);
 
-/// Sequence number of a batch within one content. Batches count from 1. Loaded records have 0. It
-/// has 48 bits, which suffice for nine years at a million batches per second, and it starts again
-/// with each start of the process.
+/// Tells which snapshots of one content contain a write. Each snapshot takes the current number and raises it, and contains the writes with
+/// that number or a lower one. Loaded records have 0. The number has 48 bits, and starts again with each start of the process.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Sequence(u64);
+pub(crate) struct Sequence(pub(super) u64);
 
 impl Sequence {
-    /// The sequence number of the next batch.
+    /// The next sequence number.
     pub(crate) fn next(self) -> Self {
         let next = self.0 + 1;
         assert!(next < 1 << (64 - KEY_LEN_BITS), "the sequence numbers are used up");
@@ -82,10 +81,7 @@ impl Record {
     /// Creates a record with these [bytes](Self::bytes).
     pub(super) fn allocate(sequence: Sequence, key_len: usize, bytes: &[u8]) -> Self {
         let joined = large::used(bytes);
-        assert!(
-            (1..=STORED_KEY_BYTES_MAX).contains(&key_len),
-            "a stored key must have 1 to {STORED_KEY_BYTES_MAX} bytes, not {key_len}"
-        );
+        assert_key_len(key_len);
         assert!(
             joined.len() - key_len <= STORED_VALUE_BYTES_MAX,
             "a stored value must have at most {STORED_VALUE_BYTES_MAX} bytes, not {}",
@@ -118,7 +114,7 @@ impl Record {
         })
     }
 
-    /// The batch that wrote the record.
+    /// When the record was written.
     pub(crate) fn sequence(&self) -> Sequence {
         Sequence(self.0.header.header.0 >> KEY_LEN_BITS)
     }
@@ -158,6 +154,14 @@ impl Record {
     pub(crate) fn key_len(&self) -> usize {
         (self.0.header.header.0 & KEY_LEN_MASK) as usize
     }
+}
+
+/// Checks that a store can have a key of this length.
+pub(super) fn assert_key_len(key_len: usize) {
+    assert!(
+        (1..=STORED_KEY_BYTES_MAX).contains(&key_len),
+        "a stored key must have 1 to {STORED_KEY_BYTES_MAX} bytes, not {key_len}"
+    );
 }
 
 #[cfg(test)]

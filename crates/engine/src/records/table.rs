@@ -1,4 +1,4 @@
-//! The point table: records by the hash of their keys. It grows in small steps.
+//! The point table: records, or the locators of packed values, by the hash of their keys. It grows in small steps.
 //!
 //! This is linear hashing (Litwin, 1980) over small hash tables. There are `2^level + split`
 //! segments. The low `level + 1` bits of a hash select its segment. If there is no such segment
@@ -29,11 +29,27 @@ use super::record::Record;
 const SEGMENT_RECORDS: usize = 800;
 
 /// The number of keys whose records are loaded together.
-const WARMED_KEYS: usize = 32;
+pub(crate) const WARMED_KEYS: usize = 32;
 
-/// Records by key.
-pub(crate) struct PointTable {
-    segments: Vec<HashTable<Record>>,
+/// The lowest bit of a hash that selects a segment.
+pub(super) const SEGMENT_SHIFT: u32 = 34;
+
+/// A small hash table.
+pub(crate) trait Segment: Default {
+    /// What the table holds for a key.
+    type Item;
+
+    fn with_capacity(items: usize) -> Self;
+    fn hash(item: &Self::Item, hasher: &KeyHasher) -> u64;
+    fn len(&self) -> usize;
+    /// Inserts an item whose key does not exist yet.
+    fn insert(&mut self, hash: u64, item: Self::Item, hasher: &KeyHasher);
+    fn into_items(self) -> impl Iterator<Item = Self::Item>;
+}
+
+/// Records, or the items of another kind of segment, by key.
+pub(crate) struct PointTable<S = HashTable<Record>> {
+    segments: Vec<S>,
     level: u32,
     split: usize,
     len: usize,
@@ -43,65 +59,33 @@ pub(crate) struct PointTable {
 /// highest for tags.
 #[inline]
 fn segment_bits(hash: u64) -> usize {
-    (hash >> 32 & ((1 << 25) - 1)) as usize
+    (hash >> SEGMENT_SHIFT & ((1 << 23) - 1)) as usize
 }
 
 impl PointTable {
-    /// An empty table.
-    pub(crate) fn new() -> Self {
-        Self { segments: vec![HashTable::new()], level: 0, split: 0, len: 0 }
-    }
-
-    /// A table with space for a number of records.
-    pub(crate) fn with_capacity(records: usize) -> Self {
-        let count = (records / SEGMENT_RECORDS).max(1);
-        let level = count.ilog2();
-        let split = count - (1 << level);
-        let (whole, half) = (records >> level, records >> (level + 1));
-        let segment = |number: usize| {
-            let halved = number < split || number >= 1 << level;
-            let expected = if halved { half } else { whole };
-            // A margin of four standard deviations.
-            HashTable::with_capacity(expected + 4 * expected.isqrt())
-        };
-        Self { segments: (0..count).map(segment).collect(), level, split, len: 0 }
-    }
-
-    #[inline]
-    fn place(&self, hash: u64) -> usize {
-        let bits = segment_bits(hash);
-        let low = bits & ((1 << self.level) - 1);
-        if low < self.split { bits & ((2 << self.level) - 1) } else { low }
-    }
-
     /// Returns the record of a key.
     #[inline]
     pub(crate) fn find(&self, hash: u64, key: &[u8]) -> Option<&Record> {
-        self.segments[self.place(hash)].find(hash, |record| record.key() == key)
+        self.segment(hash).find(hash, |record| record.key() == key)
     }
 
     #[inline]
     pub(crate) fn find_mut(&mut self, hash: u64, key: &[u8]) -> Option<&mut Record> {
-        let segment = self.place(hash);
-        self.segments[segment].find_mut(hash, |record| record.key() == key)
+        self.segment_mut(hash).find_mut(hash, |record| record.key() == key)
     }
 
-    /// Brings the records with these hashes into the processor's cache.
+    /// Brings the records with these hashes into the processor's cache. There are at most [`WARMED_KEYS`] hashes.
     ///
     /// A lookup waits for memory four times in a row: for the tags, the bucket, the record's header, and the rest of its key. Each step
     /// has a short loop of its own here, so that the waits of many lookups overlap.
-    pub(crate) fn warm(&self, mut all: impl Iterator<Item = u64>) {
-        let (mut hashes, mut buckets) = ([0; WARMED_KEYS], [None; WARMED_KEYS]);
-        // A single lookup has no other lookup to overlap with.
-        while let count @ 2.. = hashes.iter_mut().zip(&mut all).map(|(to, hash)| *to = hash).count()
-        {
-            for (bucket, hash) in buckets.iter_mut().zip(&hashes[..count]) {
-                *bucket = self.segments[self.place(*hash)].iter_hash(*hash).next();
-            }
-            let records = || buckets[..count].iter().flatten();
-            black_box(records().fold(0, |sum, record| sum ^ record.key_len()));
-            black_box(records().fold(0, |sum, record| sum ^ record.touch()));
+    pub(crate) fn warm(&self, hashes: &[u64]) {
+        let mut buckets = [None; WARMED_KEYS];
+        for (bucket, hash) in buckets.iter_mut().zip(hashes) {
+            *bucket = self.segment(*hash).iter_hash(*hash).next();
         }
+        let records = || buckets[..hashes.len()].iter().flatten();
+        black_box(records().fold(0, |sum, record| sum ^ record.key_len()));
+        black_box(records().fold(0, |sum, record| sum ^ record.touch()));
     }
 
     /// Inserts a record. Returns the record that it replaces.
@@ -121,24 +105,73 @@ impl PointTable {
         }
     }
 
-    /// Inserts a record whose key does not exist yet.
-    pub(crate) fn put_new(&mut self, record: Record, hasher: &KeyHasher) {
-        let hash = hasher.hash(record.key());
-        let segment = self.place(hash);
-        self.segments[segment].insert_unique(hash, record, |other| hasher.hash(other.key()));
+    /// Removes and returns the record of a key.
+    pub(crate) fn remove(&mut self, hash: u64, key: &[u8], hasher: &KeyHasher) -> Option<Record> {
+        let found = self.segment_mut(hash).find_entry(hash, |record| record.key() == key);
+        let (record, _) = found.ok()?.remove();
+        self.count_removal(hasher);
+        Some(record)
+    }
+}
+
+impl<S: Segment> PointTable<S> {
+    /// An empty table.
+    pub(crate) fn new() -> Self {
+        Self { segments: vec![S::default()], level: 0, split: 0, len: 0 }
+    }
+
+    /// A table with space for a number of records.
+    pub(crate) fn with_capacity(records: usize) -> Self {
+        let count = (records / SEGMENT_RECORDS).max(1);
+        let level = count.ilog2();
+        let split = count - (1 << level);
+        let (whole, half) = (records >> level, records >> (level + 1));
+        let segment = |number: usize| {
+            let halved = number < split || number >= 1 << level;
+            let expected = if halved { half } else { whole };
+            // A margin of four standard deviations.
+            S::with_capacity(expected + 4 * expected.isqrt())
+        };
+        Self { segments: (0..count).map(segment).collect(), level, split, len: 0 }
+    }
+
+    /// Inserts an item whose key does not exist yet.
+    pub(crate) fn put_new(&mut self, item: S::Item, hasher: &KeyHasher) {
+        let hash = S::hash(&item, hasher);
+        self.segment_mut(hash).insert(hash, item, hasher);
         self.len += 1;
         self.grow(hasher);
     }
 
-    /// Removes and returns the record of a key.
-    pub(crate) fn remove(&mut self, key: &[u8], hasher: &KeyHasher) -> Option<Record> {
-        let hash = hasher.hash(key);
-        let segment = self.place(hash);
-        let found = self.segments[segment].find_entry(hash, |record| record.key() == key);
-        let (record, _) = found.ok()?.remove();
+    /// The segment for a hash.
+    #[inline]
+    pub(super) fn segment(&self, hash: u64) -> &S {
+        &self.segments[self.place(hash)]
+    }
+
+    /// The segment for a hash. A caller that removes an item from the segment has to call [`Self::count_removal`].
+    #[inline]
+    pub(super) fn segment_mut(&mut self, hash: u64) -> &mut S {
+        let place = self.place(hash);
+        &mut self.segments[place]
+    }
+
+    /// Notes that a segment has lost an item.
+    pub(super) fn count_removal(&mut self, hasher: &KeyHasher) {
         self.len -= 1;
         self.shrink(hasher);
-        Some(record)
+    }
+
+    #[cfg(test)]
+    pub(super) fn segments(&self) -> &[S] {
+        &self.segments
+    }
+
+    #[inline]
+    fn place(&self, hash: u64) -> usize {
+        let bits = segment_bits(hash);
+        let low = bits & ((1 << self.level) - 1);
+        if low < self.split { bits & ((2 << self.level) - 1) } else { low }
     }
 
     fn grow(&mut self, hasher: &KeyHasher) {
@@ -148,11 +181,10 @@ impl PointTable {
         let full = std::mem::take(&mut self.segments[self.split]);
         let new_bit = 1 << self.level;
         let half = full.len() / 2;
-        let mut parts = [(); 2].map(|()| HashTable::with_capacity(half + 4 * half.isqrt()));
-        for record in full {
-            let hash = hasher.hash(record.key());
-            let part = &mut parts[usize::from(segment_bits(hash) & new_bit != 0)];
-            part.insert_unique(hash, record, |other: &Record| hasher.hash(other.key()));
+        let mut parts = [(); 2].map(|()| S::with_capacity(half + 4 * half.isqrt()));
+        for item in full.into_items() {
+            let hash = S::hash(&item, hasher);
+            parts[usize::from(segment_bits(hash) & new_bit != 0)].insert(hash, item, hasher);
         }
         let [stays, goes] = parts;
         self.segments[self.split] = stays;
@@ -176,11 +208,36 @@ impl PointTable {
         }
         self.split -= 1;
         let segment = &mut self.segments[self.split];
-        let rehash = |record: &Record| hasher.hash(record.key());
-        segment.shrink_to(segment.len() + last.len(), rehash);
-        for record in last {
-            segment.insert_unique(hasher.hash(record.key()), record, rehash);
+        let first = std::mem::replace(segment, S::with_capacity(segment.len() + last.len()));
+        for item in first.into_items().chain(last.into_items()) {
+            segment.insert(S::hash(&item, hasher), item, hasher);
         }
+    }
+}
+
+impl Segment for HashTable<Record> {
+    type Item = Record;
+
+    fn with_capacity(records: usize) -> Self {
+        Self::with_capacity(records)
+    }
+
+    #[inline]
+    fn hash(record: &Record, hasher: &KeyHasher) -> u64 {
+        hasher.hash(record.key())
+    }
+
+    fn len(&self) -> usize {
+        self.len()
+    }
+
+    #[inline]
+    fn insert(&mut self, hash: u64, record: Record, hasher: &KeyHasher) {
+        self.insert_unique(hash, record, |other| hasher.hash(other.key()));
+    }
+
+    fn into_items(self) -> impl Iterator<Item = Record> {
+        self.into_iter()
     }
 }
 
@@ -207,7 +264,7 @@ mod tests {
     #[test]
     fn records_are_found_while_the_table_grows_and_shrinks() {
         let hasher = KeyHasher::new(1);
-        let mut table = PointTable::new();
+        let mut table: PointTable = PointTable::new();
         let count = 30_000;
         for number in 0..count {
             assert!(table.put(record(number), &hasher).is_none());
@@ -221,8 +278,9 @@ mod tests {
         assert!(segments >= 30_000 / SEGMENT_RECORDS, "{segments} segments");
         assert!(table.segments.iter().all(|segment| segment.num_buckets() <= 2048));
         for number in 0..count {
-            assert!(table.remove(&number.to_be_bytes(), &hasher).is_some());
-            assert!(table.remove(&number.to_be_bytes(), &hasher).is_none());
+            let key = number.to_be_bytes();
+            assert!(table.remove(hasher.hash(&key), &key, &hasher).is_some());
+            assert!(table.remove(hasher.hash(&key), &key, &hasher).is_none());
             if number % 3000 == 0 {
                 check(&table, &hasher, number + 1..count);
             }
@@ -235,7 +293,7 @@ mod tests {
         let hasher = KeyHasher::new(2);
         for count in [0, 1, 799, 800, 801, 5000, 15_625] {
             let records = usize::try_from(count).unwrap();
-            let mut table = PointTable::with_capacity(records);
+            let mut table: PointTable = PointTable::with_capacity(records);
             let buckets = |table: &PointTable| -> Vec<_> {
                 table.segments.iter().map(HashTable::num_buckets).collect()
             };

@@ -75,20 +75,21 @@ impl Encoder {
         frame.records == 0 || payload + Self::record_bytes_max(joined_len) <= FRAME_PAYLOAD_TARGET
     }
 
-    /// Writes a record. `joined` is the key, directly followed by the value.
+    /// Writes a record.
     pub(crate) fn put_record(
         &mut self,
         frame: &mut Frame,
         part: &mut Vec<u8>,
-        key_len: usize,
-        joined: &[u8],
+        key: &[u8],
+        value: &[u8],
     ) {
-        encode_varint(key_len as u64, part);
-        encode_varint((joined.len() - key_len) as u64, part);
-        part.extend_from_slice(joined);
+        encode_varint(key.len() as u64, part);
+        encode_varint(value.len() as u64, part);
+        part.extend_from_slice(key);
+        part.extend_from_slice(value);
         frame.records += 1;
         self.written.keys += 1;
-        self.written.bytes += joined.len() as u64;
+        self.written.bytes += (key.len() + value.len()) as u64;
     }
 
     /// Ends a frame. An empty frame is removed.
@@ -100,6 +101,12 @@ impl Encoder {
         }
         self.seal(KIND_RECORDS, frame.records, &mut part[frame.start..]);
         self.account(&part[frame.start..]);
+    }
+
+    /// Ends a frame, and starts the next one in its place.
+    pub(crate) fn next_frame(&mut self, frame: &mut Frame, part: &mut Vec<u8>) {
+        self.end_frame(Frame { ..*frame }, part);
+        *frame = Self::begin_frame(part);
     }
 
     /// Writes the tail. Called last.

@@ -111,8 +111,8 @@ fn the_encoder_writes_the_documented_format() {
     let mut part = Vec::new();
     encoder.put_header(&mut part);
     let mut frame = Encoder::begin_frame(&mut part);
-    encoder.put_record(&mut frame, &mut part, 1, b"a1");
-    encoder.put_record(&mut frame, &mut part, 2, b"ab2");
+    encoder.put_record(&mut frame, &mut part, b"a", b"1");
+    encoder.put_record(&mut frame, &mut part, b"ab", b"2");
     encoder.end_frame(frame, &mut part);
     let frame = Encoder::begin_frame(&mut part);
     encoder.end_frame(frame, &mut part);

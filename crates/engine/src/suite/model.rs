@@ -9,7 +9,7 @@ use super::random::Random;
 use crate::batch::{BodyPatch, WriteBatch, WriteOperation};
 use crate::engine::StorageEngine;
 use crate::heads::ValueHead;
-use crate::store::{Range, ScanControl, StoreSize};
+use crate::store::{Range, SCANNED_KEY_BYTE, ScanControl, StoreSize};
 
 /// A store as an ordered map.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -180,13 +180,17 @@ pub(super) fn delete(key: &[u8]) -> WriteOperation {
     WriteOperation::Delete { key }
 }
 
-/// One of a few hundred keys: short keys with shared prefixes, a few very long keys, all byte
-/// values.
+/// One of a few hundred keys: short keys with shared prefixes, a few very long keys, keys that
+/// are ordered by a time, all byte values.
 pub(super) fn random_key(random: &mut Random) -> Vec<u8> {
     let number = random.below(400);
     match number {
         0..20 => vec![u8::try_from(number * 13 % 256).unwrap_or(0); 1 + number % 3],
         20..30 => [vec![b'l'; 2000 + number * 100], number.to_le_bytes().to_vec()].concat(),
+        30..130 => {
+            let time = (number as u64 * 37 % 1000).to_be_bytes();
+            [&[SCANNED_KEY_BYTE][..], &time, format!("user:{}", number % 7).as_bytes()].concat()
+        }
         _ => format!("user:{:04}:{}", number * 7 % 400, number % 5).into_bytes(),
     }
 }

@@ -5,7 +5,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use crate::batch::BodyPatch;
-use crate::records::{KeyHasher, Keys, OrderedIndex, PointTable, Record, Sequence};
+use crate::records::{Entries, KeyHasher, OrderedIndex, PointTable, Record, Sequence};
 use crate::store::Range;
 
 /// Approximate memory of a record beside its key and value.
@@ -47,7 +47,7 @@ pub(super) fn memory_of(record: &Record) -> usize {
 
 impl Buffer {
     pub(super) fn new(hasher: Arc<KeyHasher>) -> Self {
-        let (records, index) = (PointTable::new(), OrderedIndex::default());
+        let (records, index) = (PointTable::new(), OrderedIndex::new(Arc::clone(&hasher)));
         Self { hasher, records, index, len: 0, bytes: 0 }
     }
 
@@ -85,12 +85,12 @@ impl Buffer {
 
     /// All records from a bound on, in key order.
     pub(super) fn range(&self, from: Bound<&[u8]>) -> Changes<'_> {
-        Changes { buffer: self, keys: self.index.range(from) }
+        Changes { buffer: self, entries: self.index.range(from), key: Vec::new() }
     }
 
     /// All records in the order of a range, from its first key on.
     pub(super) fn walk(&self, range: Range<'_>) -> Changes<'_> {
-        Changes { buffer: self, keys: self.index.walk(range) }
+        Changes { buffer: self, entries: self.index.walk(range), key: Vec::new() }
     }
 
     /// Number of changed keys.
@@ -107,13 +107,14 @@ impl Buffer {
 /// Records in key order. Created by [`Buffer::range`].
 pub(super) struct Changes<'a> {
     buffer: &'a Buffer,
-    keys: Keys<'a>,
+    entries: Entries<'a>,
+    key: Vec<u8>,
 }
 
 impl<'a> Iterator for Changes<'a> {
     type Item = &'a Record;
 
     fn next(&mut self) -> Option<&'a Record> {
-        self.keys.next().and_then(|key| self.buffer.find(key))
+        self.buffer.find(self.entries.next()?.key(&mut self.key))
     }
 }

@@ -173,10 +173,9 @@ impl SnapshotReader {
                 break Some((key_len, joined));
             }
             if is_full {
-                encoder.end_frame(frame, part);
-                frame = Encoder::begin_frame(part);
+                encoder.next_frame(&mut frame, part);
             }
-            encoder.put_record(&mut frame, part, key_len, &joined);
+            encoder.put_record(&mut frame, part, &joined[..key_len], &joined[key_len..]);
             is_first = false;
         };
         encoder.end_frame(frame, part);

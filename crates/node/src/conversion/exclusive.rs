@@ -265,7 +265,7 @@ impl StorageEngine for ExclusiveEngine {
         &self,
         groups: &mut dyn Iterator<Item = GroupId>,
         range: Range<'_>,
-    ) -> Option<Vec<(&[u8], usize)>> {
+    ) -> Option<Vec<(Vec<u8>, usize)>> {
         self.engine.first_keys(groups, range)
     }
 

@@ -104,7 +104,7 @@ fn only_shards_with_the_first_keys_are_asked_unless_those_are_gone() {
     for (gone, asked_max) in [(0, 11), (8, 300), (500, 300)] {
         let mut listing = Listing::new(list(10, 100_000, None), (0..640).map(ShardId), NOW);
         listing.set_in_memory();
-        listing.narrow(all[..300].iter().map(String::as_bytes).zip(0..).collect());
+        listing.narrow(all[..300].iter().cloned().map(String::into_bytes).zip(0..).collect());
         let mut asked = std::collections::BTreeSet::new();
         let present = |shard, part: Fetch<'_>| {
             asked.insert(shard);

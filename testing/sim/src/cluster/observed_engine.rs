@@ -328,7 +328,7 @@ impl StorageEngine for ObservedEngine {
         &self,
         groups: &mut dyn Iterator<Item = GroupId>,
         range: Range<'_>,
-    ) -> Option<Vec<(&[u8], usize)>> {
+    ) -> Option<Vec<(Vec<u8>, usize)>> {
         self.inner.first_keys(groups, range)
     }
 

@@ -1,16 +1,14 @@
 //! Reads the next part of a snapshot's stream from the content of a store.
 
-use std::iter::Peekable;
-use std::ops::Bound;
+use std::ops::{Bound, ControlFlow};
 
 use bytes::Bytes;
 
 use super::{Progress, View};
 use crate::memory::content::Content;
-use crate::memory::history::SupersededKeys;
-use crate::records::{Keys, Record, Sequence};
+use crate::records::Sequence;
 use crate::store::SnapshotId;
-use crate::stream::{Encoder, Frame};
+use crate::stream::Encoder;
 
 /// Most bytes that are allocated for a part before its records are known.
 const PART_BYTES_AHEAD_MAX: usize = 1 << 20;
@@ -39,14 +37,12 @@ impl View {
         let mut part = Vec::with_capacity(bytes_max.min(PART_BYTES_AHEAD_MAX).min(whole));
         if matches!(self.progress, Progress::Header) {
             self.encoder.put_header(&mut part);
-            self.progress = Progress::Records(None);
+            self.progress = Progress::Records(Box::default());
         }
-        if let Progress::Records(passed) = &mut self.progress {
+        if let Progress::Records(next) = &self.progress {
             let writer = PartWriter { encoder: &mut self.encoder, part: &mut part, bytes_max };
-            match writer.write_records(content, passed.as_deref(), self.sequence) {
-                Some(key) => *passed = Some(key.into()),
-                None => self.progress = Progress::Tail,
-            }
+            let next = writer.write_records(content, next, self.sequence);
+            self.progress = next.map_or(Progress::Tail, Progress::Records);
         }
         // If the tail does not fit, it becomes a part of its own.
         let fits = part.is_empty() || part.len() + Encoder::TAIL_BYTES <= bytes_max;
@@ -65,90 +61,52 @@ struct PartWriter<'a> {
 }
 
 impl PartWriter<'_> {
-    /// Writes frames with the records after `passed`. Returns the last key if the part is full, or
+    /// Writes frames with the records from `start` on. Returns the next key if the part is full, or
     /// `None` if there are no more records.
-    fn write_records<'c>(
-        self,
-        content: &'c Content,
-        passed: Option<&[u8]>,
-        at: Sequence,
-    ) -> Option<&'c [u8]> {
+    fn write_records(self, content: &Content, start: &[u8], at: Sequence) -> Option<Box<[u8]>> {
         let Self { encoder, part, bytes_max } = self;
-        let mut last: Option<&[u8]> = None;
-        let mut frame = Encoder::begin_frame(part);
-        for record in Visible::new(content, passed, at) {
-            let joined = record.joined();
-            let mut grown = part.len() + Encoder::record_bytes_max(joined.len());
-            let full = !Encoder::takes(&frame, part, joined.len());
-            if full {
-                grown += Encoder::FRAME_BYTES;
+        let (mut frame, mut is_first) = (Encoder::begin_frame(part), true);
+        let next = visit(content, start, at, |key, value| {
+            let joined_len = key.len() + value.len();
+            let is_full = !Encoder::takes(&frame, part, joined_len);
+            let overhead = if is_full { Encoder::FRAME_BYTES } else { 0 };
+            let grown = part.len() + Encoder::record_bytes_max(joined_len) + overhead;
+            if !std::mem::take(&mut is_first) && grown > bytes_max {
+                return ControlFlow::Break(key.into());
             }
-            if let Some(last) = last
-                && grown > bytes_max
-            {
-                encoder.end_frame(frame, part);
-                return Some(last);
+            if is_full {
+                encoder.next_frame(&mut frame, part);
             }
-            if full {
-                frame = Self::next_frame(encoder, part, frame);
-            }
-            encoder.put_record(&mut frame, part, record.key_len(), joined);
-            last = Some(record.key());
-        }
+            encoder.put_record(&mut frame, part, key, value);
+            ControlFlow::Continue(())
+        });
         encoder.end_frame(frame, part);
-        None
-    }
-
-    fn next_frame(encoder: &mut Encoder, part: &mut Vec<u8>, frame: Frame) -> Frame {
-        encoder.end_frame(frame, part);
-        Encoder::begin_frame(part)
+        next.break_value()
     }
 }
 
-/// Iterator over the records that were visible after a batch, in key order.
-struct Visible<'a> {
-    content: &'a Content,
+/// Visits the keys and values from `start` on that the snapshot with this sequence number contains, in key order.
+fn visit<B>(
+    content: &Content,
+    start: &[u8],
     at: Sequence,
-    live: Peekable<Keys<'a>>,
-    superseded: Peekable<SupersededKeys<'a>>,
-}
-
-impl<'a> Visible<'a> {
-    fn new(content: &'a Content, passed: Option<&[u8]>, at: Sequence) -> Self {
-        let from = passed.map_or(Bound::Unbounded, Bound::Excluded);
-        Self {
-            content,
-            at,
-            live: content.index.range(from).peekable(),
-            superseded: content.history.range(from).peekable(),
-        }
-    }
-}
-
-impl<'a> Iterator for Visible<'a> {
-    type Item = &'a Record;
-
-    fn next(&mut self) -> Option<&'a Record> {
-        loop {
-            let (lives, key) = match (self.live.peek(), self.superseded.peek()) {
-                (None, None) => return None,
-                (Some(live), Some(superseded)) if superseded < live => {
-                    (false, self.superseded.next()?)
-                }
-                (Some(live), superseded) => {
-                    if superseded == Some(live) {
-                        self.superseded.next();
-                    }
-                    (true, self.live.next()?)
-                }
-                (None, Some(_)) => (false, self.superseded.next()?),
-            };
-            let live = if lives { self.content.find(key) } else { None };
-            let visible = live.filter(|record| record.sequence() <= self.at);
-            let visible = visible.or_else(|| self.content.history.visible(key, self.at));
-            if visible.is_some() {
-                return visible;
+    mut visitor: impl FnMut(&[u8], &[u8]) -> ControlFlow<B>,
+) -> ControlFlow<B> {
+    let (from, mut buffer) = (Bound::Included(start), Vec::new());
+    let mut superseded = content.history.range(from).peekable();
+    let mut live = content.index.range(from);
+    loop {
+        let entry = live.next();
+        let key = entry.map(|entry| entry.key(&mut buffer));
+        while let Some(old) = superseded.next_if(|old| key.is_none_or(|key| *old <= key)) {
+            if let Some(record) = content.history.visible(old, at) {
+                visitor(old, record.value())?;
             }
+        }
+        let Some((entry, key)) = entry.zip(key) else { return ControlFlow::Continue(()) };
+        let (sequence, value) = content.resolve(entry, key);
+        if sequence <= at {
+            visitor(key, value)?;
         }
     }
 }

@@ -11,10 +11,14 @@ use crate::stream_changes;
 impl Db<'_> {
     /// Returns the state of keys to the connection. It ignores the buffer, whose writes count as later changes.
     pub(crate) fn watch(&mut self, names: &[Bytes]) -> Result<()> {
-        let revision = self.store.revision().0;
         let watched = |name: &Bytes| {
             self.select_name(name, false)?;
             let (version, is_stream) = self.stored_version()?;
+            if version == Version::ABSENT {
+                self.store.watch(&self.key);
+            }
+            // Other databases raise the revision while a long program pauses.
+            let revision = self.store.revision().0;
             let fingerprint =
                 if is_stream { stream_changes::of_entries(self, name)? } else { None };
             Ok(Watched { name: name.clone(), version: version.0, revision, fingerprint })

@@ -109,6 +109,10 @@ impl<K: Iterator<Item = Bytes>> Store for PausingStore<K> {
         with_store(|store| store.revision()).unwrap_or_default()
     }
 
+    fn watch(&mut self, key: &[u8]) {
+        with_store(|store| store.watch(key));
+    }
+
     fn has_existed_since(&mut self, key: &[u8], revision: Version) -> Result<bool, Obstacle> {
         self.read(key, |store| store.has_existed_since(key, revision))
     }

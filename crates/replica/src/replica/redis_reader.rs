@@ -453,6 +453,10 @@ impl Store for RedisReader<'_> {
         self.state.revision()
     }
 
+    fn watch(&mut self, key: &[u8]) {
+        self.state.machine.removals.watch(key, self.revision());
+    }
+
     fn has_existed_since(&mut self, key: &[u8], revision: Version) -> Result<bool, Obstacle> {
         self.select(key, false)?;
         // An expired key may still be in the store.

@@ -63,6 +63,9 @@ pub trait Store {
     /// The revision of the shard.
     fn revision(&self) -> Version;
 
+    /// Says that a client watches an absent key, so that [`Self::has_existed_since`] does not confuse that key with others from now on.
+    fn watch(&mut self, _key: &[u8]) {}
+
     /// Whether a key that is absent now may have existed since a revision.
     fn has_existed_since(&mut self, key: &[u8], revision: Version) -> Result<bool, Obstacle>;
 }

@@ -27,6 +27,7 @@ impl Replica {
         let is_primary = self.state.machine.is_primary();
         self.reads.send_probes(&mut self.raft, &self.quiescence, now, is_primary);
         self.proposals.locking.expire(now);
+        self.state.machine.removals.handle_tick(now);
         self.expiry().handle_tick(engine, now)
     }
 

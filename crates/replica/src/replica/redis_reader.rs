@@ -449,6 +449,10 @@ impl Store for RedisReader<'_> {
         self.without_expired(database, counted)
     }
 
+    fn stored_key_count(&self, database: u32) -> Option<u64> {
+        Some(self.state.machine.database_sizes.counted(database, self.level)?.keys)
+    }
+
     fn revision(&self) -> Version {
         self.state.revision()
     }

@@ -60,6 +60,11 @@ pub trait Store {
         Ok(DatabaseSize::default())
     }
 
+    /// The counter of a database as it is stored, with the expired keys that have not been removed.
+    fn stored_key_count(&self, _database: u32) -> Option<u64> {
+        None
+    }
+
     /// The revision of the shard.
     fn revision(&self) -> Version;
 

@@ -20,6 +20,7 @@ mod journal;
 mod open_trees;
 mod page;
 mod pager;
+pub(crate) mod scans;
 mod slots;
 mod stored;
 #[cfg(test)]

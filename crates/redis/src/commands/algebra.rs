@@ -1,20 +1,22 @@
 //! Unions, intersections and differences of sets and sorted sets. A member of a set has the score 1.
 //!
-//! An intersection reads only its smallest source completely, and a difference only its first source.
+//! An intersection reads only its smallest source completely, and a difference only its first source. Sources are read in slices, so a
+//! command holds little besides its result.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::ops::Range;
 
 use bytes::Bytes;
 use ringfort_request::redis::keys::Kind;
 
 use super::arguments::at_least;
-use super::positions::End;
 use super::sorted_sets::{Scored, decode_member, decode_score, member_key};
-use crate::collection::Collection;
+use crate::collection::scans::Reader;
 use crate::db::Db;
 use crate::error::{Error, Result};
-use crate::long::Large;
+use crate::long::{Large, paced};
+use crate::program_limits::ITEM_BYTES;
 
 /// The estimated times for keeping a source open, and for merging and sorting one member, in nanoseconds.
 const SOURCE_WORK: u64 = 2_000;
@@ -36,7 +38,7 @@ pub(super) enum Aggregate {
 }
 
 pub(super) struct Source {
-    collection: Collection,
+    reader: Reader,
     has_scores: bool,
     /// The factor for all scores.
     pub(super) weight: f64,
@@ -52,33 +54,51 @@ impl Operation {
     ) -> Result<Large<Vec<Scored>>> {
         // Redis also adds the scores in this order, which decides how a sum is rounded.
         if self != Self::Difference {
-            sources.sort_by_key(|source| source.collection.len());
+            sources.sort_by_key(|source| source.reader.len);
         }
+        let mut bytes = 0;
+        let mut hold = |db: &mut Db<'_>, member: &Bytes| {
+            bytes += member.len();
+            db.hold(2 * ITEM_BYTES + member.len()).and_then(|()| db.check_size(bytes))
+        };
         if self != Self::Union {
-            return self.filter(db, &mut sources, aggregate, u64::MAX);
+            let mut result = Large(Vec::new());
+            self.filter(db, &mut sources, aggregate, u64::MAX, |db, scored| {
+                hold(db, &scored.0).map(|()| result.push(scored))
+            })?;
+            return Ok(result);
         }
         let mut union = Large(BTreeMap::new());
         for mut source in sources {
-            for (member, score) in source.read(db, 0..source.collection.len())? {
-                let combine = |total: &mut f64| *total = aggregate.of(*total, score);
-                union.entry(member).and_modify(combine).or_insert(score);
+            let mut rest = 0..source.reader.len;
+            while !rest.is_empty() {
+                for (member, score) in source.read(db, &mut rest, u64::MAX)? {
+                    match union.entry(member) {
+                        Entry::Occupied(mut it) => *it.get_mut() = aggregate.of(*it.get(), score),
+                        Entry::Vacant(it) => hold(db, it.key()).map(|()| _ = it.insert(score))?,
+                    }
+                }
             }
         }
         Ok(union.into_iter().collect())
     }
 
-    /// Looks up the members of the first source in the other sources, until the result has at least `enough` members.
+    /// Looks up the members of the first source in the other sources, until the result has at least `enough` members. Passes those
+    /// members to `visit`, and returns their number.
     fn filter(
         self,
         db: &mut Db<'_>,
         sources: &mut [Source],
         aggregate: Aggregate,
         enough: u64,
-    ) -> Result<Large<Vec<Scored>>> {
+        mut visit: impl FnMut(&mut Db<'_>, Scored) -> Result<()>,
+    ) -> Result<u64> {
         let (first, others) = sources.split_first_mut().ok_or(Error::SYNTAX)?;
-        let mut result = Large(Vec::new());
-        for chunk in End::Front.chunks(0..first.collection.len()) {
-            let mut members = first.read(db, chunk)?;
+        let (mut rest, mut count) = (0..first.reader.len, 0);
+        while !rest.is_empty() && count < enough {
+            // The slices grow while the members that have been read are not enough.
+            let len_max = enough.max(rest.start);
+            let mut members = first.read(db, &mut rest, len_max)?;
             for other in &mut *others {
                 let scores = other.scores(db, &members)?;
                 let keep = |((member, total), score): (Scored, Option<f64>)| match (self, score) {
@@ -91,12 +111,10 @@ impl Operation {
                     break;
                 }
             }
-            result.append(&mut members);
-            if result.len() as u64 >= enough {
-                break;
-            }
+            count += members.len() as u64;
+            members.into_iter().try_for_each(|scored| visit(db, scored))?;
         }
-        Ok(result)
+        Ok(count)
     }
 }
 
@@ -116,9 +134,10 @@ pub(super) fn count_intersection(
     mut sources: Vec<Source>,
     limit: u64,
 ) -> Result<u64> {
-    sources.sort_by_key(|source| source.collection.len());
-    let members = Operation::Intersection.filter(db, &mut sources, Aggregate::Sum, limit)?;
-    Ok(limit.min(members.len() as u64))
+    sources.sort_by_key(|source| source.reader.len);
+    let count =
+        Operation::Intersection.filter(db, &mut sources, Aggregate::Sum, limit, |_, _| Ok(()))?;
+    Ok(limit.min(count))
 }
 
 impl Source {
@@ -126,26 +145,34 @@ impl Source {
     pub(super) fn open_all(db: &mut Db<'_>, names: &[Bytes], kind: Kind) -> Result<Vec<Self>> {
         let open = |name: &Bytes| {
             db.spend(SOURCE_WORK)?;
-            let (collection, has_scores) = match Collection::open(db, name, kind) {
+            let (reader, has_scores) = match Reader::open(db, name, kind) {
                 Err(error) if error == Error::WRONG_TYPE => {
-                    (Collection::open(db, name, Kind::Set)?, false)
+                    (Reader::open(db, name, Kind::Set)?, false)
                 }
                 opened => (opened?, kind == Kind::SortedSet),
             };
-            Ok(Self { collection, has_scores, weight: 1.0 })
+            Ok(Self { reader, has_scores, weight: 1.0 })
         };
         names.iter().map(open).collect()
     }
 
-    fn read(&mut self, db: &mut Db<'_>, positions: Range<u64>) -> Result<Large<Vec<Scored>>> {
-        db.spend((positions.end - positions.start).saturating_mul(MEMBER_WORK))?;
-        let mut members = Large(Vec::new());
-        for element in self.collection.range(db, positions)? {
+    /// Reads a slice of at most `len_max` members, and takes their positions from the front of `rest`.
+    fn read(
+        &mut self,
+        db: &mut Db<'_>,
+        rest: &mut Range<u64>,
+        len_max: u64,
+    ) -> Result<Large<Vec<Scored>>> {
+        let decode = |db: &mut Db<'_>, key: &[u8], value: &[u8]| {
+            db.spend(MEMBER_WORK + key.len() as u64)?;
+            let key = db.copy(key)?;
             let (member, score) =
-                if self.has_scores { decode_member(element)? } else { (element.0, 1.0) };
-            db.spend(member.len() as u64)?;
-            members.push((member, zero_if_nan(score * self.weight)));
-        }
+                if self.has_scores { decode_member((key, db.copy(value)?))? } else { (key, 1.0) };
+            Ok((member, zero_if_nan(score * self.weight)))
+        };
+        let positions = rest.start..rest.end.min(rest.start.saturating_add(len_max));
+        let members = self.reader.read(db, |db, it| it.map_slice(db, positions, decode))?;
+        rest.start += members.len() as u64;
         Ok(members)
     }
 
@@ -154,13 +181,15 @@ impl Source {
         let key = |(member, _): &Scored| {
             if self.has_scores { member_key(member).into() } else { member.clone() }
         };
-        let keys: Vec<Bytes> = members.iter().map(key).collect();
-        self.collection.prefetch(db, &keys)?;
-        let score = |key: &Bytes| match self.collection.get(db, key)? {
-            Some(value) if self.has_scores => Ok(Some(decode_score(&value)? * self.weight)),
-            found => Ok(found.map(|_| self.weight)),
-        };
-        keys.iter().map(score).collect()
+        let keys: Large<Vec<Bytes>> = paced(members).map(key).collect();
+        self.reader.read(db, |db, collection| {
+            collection.prefetch(db, keys.iter())?;
+            let score = |key: &Bytes| match collection.get(db, key)? {
+                Some(value) if self.has_scores => Ok(Some(decode_score(&value)? * self.weight)),
+                found => Ok(found.map(|_| self.weight)),
+            };
+            keys.iter().map(score).collect()
+        })
     }
 }
 

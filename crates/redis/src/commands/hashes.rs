@@ -4,7 +4,7 @@ use bytes::Bytes;
 use ringfort_request::redis::keys::Kind::Hash;
 
 use super::members;
-use crate::collection::{Collection, Element};
+use crate::collection::Collection;
 use crate::command::Command;
 use crate::db::Db;
 use crate::error::{Error, Result};
@@ -15,12 +15,12 @@ use crate::reply::Reply;
 
 pub(super) const COMMANDS: &[Command] = &[
     Command::remove("hdel", -3, |db, it| members::remove(db, it, Hash)),
-    Command::read("hexists", 3, |db, it| Ok(Reply::count(members::get(db, it, Hash)?.is_some()))),
-    Command::read("hget", 3, |db, it| members::get(db, it, Hash).map(Reply::optional)),
+    Command::read("hexists", 3, |db, it| members::has(db, it, Hash).map(Reply::count)),
+    Command::read("hget", 3, |db, it| get(db, it).map(Reply::optional)),
     Command::read("hgetall", 2, hgetall),
     Command::write("hincrby", 4, hincrby),
     Command::write("hincrbyfloat", 4, hincrbyfloat),
-    Command::read("hkeys", 2, |db, it| column(db, &it[0], |(field, _)| field)),
+    Command::read("hkeys", 2, |db, it| column(db, &it[0], |field, _| field)),
     Command::read("hlen", 2, |db, it| members::len(db, &it[0], Hash)),
     Command::read("hmget", -3, |db, it| members::get_many(db, it, Hash, Reply::optional)),
     Command::write("hmset", -4, |db, it| hset(db, it, "hmset").map(|_| Reply::OK))
@@ -30,7 +30,7 @@ pub(super) const COMMANDS: &[Command] = &[
     Command::write("hset", -4, |db, it| hset(db, it, "hset")).with(Command::JOINS_SERIES),
     Command::write("hsetnx", 4, hsetnx),
     Command::read("hstrlen", 3, hstrlen),
-    Command::read("hvals", 2, |db, it| column(db, &it[0], |(_, value)| value)),
+    Command::read("hvals", 2, |db, it| column(db, &it[0], |_, value| value)),
 ];
 
 fn hset(db: &mut Db<'_>, arguments: &[Bytes], command: &str) -> Result<Reply> {
@@ -45,14 +45,18 @@ fn hset(db: &mut Db<'_>, arguments: &[Bytes], command: &str) -> Result<Reply> {
 }
 
 fn hsetnx(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
-    match members::get(db, arguments, Hash)? {
-        Some(_) => Ok(Reply::Integer(0)),
-        None => hset(db, arguments, "hsetnx"),
+    match members::has(db, arguments, Hash)? {
+        true => Ok(Reply::Integer(0)),
+        false => hset(db, arguments, "hsetnx"),
     }
 }
 
+fn get(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Option<Bytes>> {
+    Collection::open(db, &arguments[0], Hash)?.get(db, &arguments[1])
+}
+
 fn hstrlen(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
-    Ok(Reply::count(members::get(db, arguments, Hash)?.map_or(0, |value| value.len())))
+    Ok(Reply::count(get(db, arguments)?.map_or(0, |value| value.len())))
 }
 
 fn hgetall(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
@@ -60,8 +64,15 @@ fn hgetall(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
     Ok(Reply::Map(all.map(|(field, value)| (Reply::Bulk(field), Reply::Bulk(value))).collect()))
 }
 
-fn column(db: &mut Db<'_>, name: &Bytes, select: fn(Element) -> Bytes) -> Result<Reply> {
-    Ok(Reply::Array(members::all(db, name, Hash)?.map(select).map(Reply::Bulk).collect()))
+/// Copies only the part of each element that `select` chooses.
+fn column(
+    db: &mut Db<'_>,
+    name: &Bytes,
+    select: for<'a> fn(&'a [u8], &'a [u8]) -> &'a [u8],
+) -> Result<Reply> {
+    let mut hash = Collection::open(db, name, Hash)?;
+    let copy = |db: &mut Db<'_>, field: &[u8], value: &[u8]| db.copy(select(field, value));
+    Ok(Reply::Array(hash.map(db, 0..hash.len(), copy)?.into_iter().map(Reply::Bulk).collect()))
 }
 
 fn hincrby(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {

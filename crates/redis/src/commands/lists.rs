@@ -2,6 +2,8 @@
 
 mod elements;
 
+use std::ops::Range;
+
 use bytes::Bytes;
 use ringfort_request::redis::Events;
 use ringfort_request::redis::keys::Kind::List;
@@ -50,6 +52,9 @@ pub(super) const COMMANDS: &[Command] = &[
     Command::write("rpush", -3, |db, it| lpush(db, it, Back)).with(Command::JOINS_SERIES),
     Command::write("rpushx", -3, |db, it| lpushx(db, it, Back)),
 ];
+
+/// `LREM` reads the pages of so many runs of its element at once.
+const RUNS_MAX: usize = 64;
 
 fn lpop(db: &mut Db<'_>, arguments: &[Bytes], end: End, command: &str) -> Result<Reply> {
     if arguments.len() > 2 {
@@ -177,7 +182,7 @@ fn linsert(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
         _ => return Err(Error::SYNTAX),
     };
     let mut list = Collection::open(db, &arguments[0], List)?;
-    let Some(pivot) = Search::new(1).run(db, &mut list, &arguments[2])?.pop() else {
+    let Some(pivot) = Search::new(1).positions(db, &mut list, &arguments[2])?.pop() else {
         return Ok(Reply::Integer(if list.exists() { -1 } else { 0 }));
     };
     list.insert_at(db, pivot + offset, &arguments[3])?;
@@ -188,17 +193,26 @@ fn linsert(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
 fn lrem(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
     let search = Search::new(negatable(&arguments[1])?);
     let mut list = Collection::open(db, &arguments[0], List)?;
-    let mut found = search.run(db, &mut list, &arguments[2])?;
-    found.sort_unstable();
-    list.prefetch_positions(
-        db,
-        found.chunk_by(|left, right| left + 1 == *right).map(|run| run[0]),
-    )?;
+    // Neighbours form one run, so the memory does not grow with the length of a run.
+    let (from, before, mut runs) = (search.from, list.len(), Vec::<Range<u64>>::new());
+    search.run(db, &mut list, &arguments[2], |db, position| {
+        match runs.last_mut() {
+            Some(run) if run.end == position => run.end += 1,
+            Some(run) if run.start == position + 1 => run.start -= 1,
+            _ => {
+                db.hold(size_of::<Range<u64>>())?;
+                runs.push(position..position + 1);
+            }
+        }
+        Ok(())
+    })?;
     // Removing from the back keeps the other positions valid.
-    for run in found.chunk_by(|left, right| left + 1 == *right).rev() {
-        list.remove_range(db, run[0]..run[0] + run.len() as u64)?;
+    for batch in from.arrange(runs).rchunks(RUNS_MAX) {
+        list.prefetch_positions(db, batch.iter().map(|run| run.start))?;
+        batch.iter().rev().try_for_each(|run| list.remove_range(db, run.clone()))?;
     }
-    list.save(db, "lrem").map(|()| Reply::count(found.len()))
+    let removed = before - list.len();
+    list.save(db, "lrem").map(|()| Reply::count(removed))
 }
 
 fn lpos(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
@@ -220,7 +234,7 @@ fn lpos(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
     let (skipped, wanted) = (rank.unsigned_abs() - 1, count.unwrap_or(1));
     let search = Search { skipped, wanted, examined_max, ..Search::new(rank) };
     let mut list = Collection::open(db, &arguments[0], List)?;
-    let mut found = paced(search.run(db, &mut list, &arguments[1])?).map(Reply::count);
+    let mut found = paced(search.positions(db, &mut list, &arguments[1])?).map(Reply::count);
     Ok(match count {
         Some(_) => Reply::Array(found.collect()),
         None => found.next().unwrap_or(Reply::Null),
@@ -245,22 +259,36 @@ impl Search {
     }
 
     /// Returns the positions of the matches, in the order of the search.
-    fn run(mut self, db: &mut Db<'_>, list: &mut Collection, value: &[u8]) -> Result<Vec<u64>> {
-        let examined = if self.examined_max == 0 { list.len() } else { self.examined_max };
+    fn positions(self, db: &mut Db<'_>, list: &mut Collection, value: &[u8]) -> Result<Vec<u64>> {
         let mut found = Vec::new();
+        self.run(db, list, value, |db, position| {
+            db.hold(size_of::<Reply>()).map(|()| found.push(position))
+        })?;
+        Ok(found)
+    }
+
+    /// Passes the position of each match to `visit`, in the order of the search.
+    fn run(
+        self,
+        db: &mut Db<'_>,
+        list: &mut Collection,
+        value: &[u8],
+        mut visit: impl FnMut(&mut Db<'_>, u64) -> Result<()>,
+    ) -> Result<()> {
+        let examined = if self.examined_max == 0 { list.len() } else { self.examined_max };
+        let mut matches = 0;
         for chunk in self.from.chunks(self.from.take(0..list.len(), 0, examined)) {
             for position in self.from.arrange(list.positions_of(db, chunk, value)?) {
-                if self.skipped > 0 {
-                    self.skipped -= 1;
-                    continue;
-                }
-                found.push(position);
-                if found.len() as u64 == self.wanted {
-                    return Ok(found);
+                matches += 1;
+                if matches > self.skipped {
+                    visit(db, position)?;
+                    if matches - self.skipped == self.wanted {
+                        return Ok(());
+                    }
                 }
             }
         }
-        Ok(found)
+        Ok(())
     }
 }
 

@@ -10,12 +10,14 @@ use ringfort_request::redis::keys::Kind;
 use super::arguments::negatable;
 use super::database::{Scan, parse_cursor};
 use super::sorted_sets::{decode_member, ordered};
+use crate::collection::scans::Reader;
 use crate::collection::{Collection, Element, fetching_together};
 use crate::cursors::Pace;
 use crate::db::Db;
 use crate::error::{Error, Result};
 use crate::long::Large;
 use crate::number::format_float;
+use crate::program_limits::ITEM_BYTES;
 use crate::reply::Reply;
 
 /// A scan returns a collection of this length at once, unless a member is longer than this. Redis does the same.
@@ -23,6 +25,8 @@ const WHOLE_SCAN_LEN: u64 = 128;
 const WHOLE_SCAN_MEMBER_BYTES: usize = 64;
 /// The estimated time for choosing one random position, in nanoseconds.
 const DRAW_WORK: u64 = 200;
+/// So many random positions are read together. Each of them can bring another page into memory.
+const DRAWS_MAX: usize = 1024;
 
 /// The length of a collection of any type.
 pub(super) fn len(db: &mut Db<'_>, name: &Bytes, kind: Kind) -> Result<Reply> {
@@ -44,9 +48,9 @@ pub(super) fn at(db: &mut Db<'_>, collection: &mut Collection, position: u64) ->
     collection.range(db, position..position + 1)?.pop().ok_or(Error::DAMAGED)
 }
 
-/// Looks up one field of a hash, or one member of a set.
-pub(super) fn get(db: &mut Db<'_>, arguments: &[Bytes], kind: Kind) -> Result<Option<Bytes>> {
-    Collection::open(db, &arguments[0], kind)?.get(db, &arguments[1])
+/// Whether a hash has a field, or a set has a member.
+pub(super) fn has(db: &mut Db<'_>, arguments: &[Bytes], kind: Kind) -> Result<bool> {
+    Collection::open(db, &arguments[0], kind)?.probe(db, &arguments[1])
 }
 
 /// `HMGET` and `SMISMEMBER`.
@@ -70,10 +74,11 @@ pub(super) fn get_many(
 /// `HDEL` and `SREM`.
 pub(super) fn remove(db: &mut Db<'_>, arguments: &[Bytes], kind: Kind) -> Result<Reply> {
     let (mut collection, keys) = (Collection::open(db, &arguments[0], kind)?, &arguments[1..]);
-    collection.prefetch(db, keys)?;
+    collection.prefetch_lightly(db, keys.iter())?;
     let mut removed = 0;
     for key in keys {
         removed += i64::from(collection.remove(db, key)?.is_some());
+        db.release_copies();
     }
     collection
         .save(db, if kind == Kind::Hash { "hdel" } else { "srem" })
@@ -152,9 +157,13 @@ pub(super) fn random(db: &mut Db<'_>, arguments: &[Bytes], kind: Kind) -> Result
         }
         _ => return Err(Error::SYNTAX),
     }
-    let mut collection = Collection::open(db, &arguments[0], kind)?;
-    let mut pairs = Large(Vec::new());
-    for element in sample(db, &arguments[0], &mut collection, count.unsigned_abs(), count < 0)? {
+    let (name, with_values) = (&arguments[0], kind == Kind::SortedSet || arguments.len() > 2);
+    let (mut reader, mut pairs) = (Reader::open(db, name, kind)?, Large(Vec::new()));
+    let sampled =
+        sample(db, (name, reader.len), count.unsigned_abs(), count < 0, |db, positions| {
+            reader.read(db, |db, collection| collection.pick(db, positions, with_values))
+        });
+    for element in sampled? {
         let (member, value) = decode(element, kind)?;
         pairs.push((Reply::Bulk(member), value));
     }
@@ -165,41 +174,53 @@ pub(super) fn random(db: &mut Db<'_>, arguments: &[Bytes], kind: Kind) -> Result
     })
 }
 
-/// Chooses elements with equal probabilities. Distinct elements come from Floyd's algorithm, which needs one draw for each.
+/// Chooses elements of the collection with this name and length, with equal probabilities, and lets `pick` read them. Distinct elements
+/// come from Floyd's algorithm, which needs one draw for each.
 pub(super) fn sample(
     db: &mut Db<'_>,
-    name: &[u8],
-    collection: &mut Collection,
+    (name, len): (&[u8], u64),
     count: u64,
     may_repeat: bool,
+    mut pick: impl FnMut(&mut Db<'_>, &[u64]) -> Result<Large<Vec<Element>>>,
 ) -> Result<Large<Vec<Element>>> {
-    let len = collection.len();
     if len == 0 || count >= len && !may_repeat {
-        return collection.range(db, 0..len);
+        return pick_all(db, 0..len, &mut pick);
     }
     db.spend(count.saturating_mul(DRAW_WORK))?;
-    let (mut taken, mut elements, mut bytes) = (Large(BTreeSet::new()), Large(Vec::new()), 0);
     // An attempt that waits for the disk must not advance the generator. Otherwise the next attempt would need other pages.
-    let mut random = db.sampler(name).clone();
-    let ends = (0..count).rev().map(|left| if may_repeat { len } else { len - left });
-    let mut ahead = random.clone();
-    collection.prefetch_positions(db, ends.clone().map(|end| ahead.below(end)))?;
-    let drawn = fetching_together(ends, |end| {
-        let mut position = random.below(end);
-        if !may_repeat && !taken.insert(position) {
-            position = end - 1;
-            taken.insert(position);
+    let (mut random, mut taken) = (db.sampler(name).clone(), Large(BTreeSet::new()));
+    let positions = (0..count).rev().map(|left| {
+        let end = if may_repeat { len } else { len - left };
+        let position = random.below(end);
+        if may_repeat || taken.insert(position) {
+            return position;
         }
-        let (key, value) = at(db, collection, position)?;
-        bytes += size_of::<Element>() + key.len() + value.len();
-        db.check_size(bytes)?;
-        elements.push((key, value));
-        Ok(())
+        taken.insert(end - 1);
+        end - 1
     });
-    if drawn != Err(Obstacle::Fetch.into()) {
+    let elements = pick_all(db, positions, &mut pick);
+    if !matches!(elements, Err(Error::Obstacle(Obstacle::Fetch))) {
         *db.sampler(name) = random;
     }
-    drawn.map(|()| elements)
+    elements
+}
+
+fn pick_all(
+    db: &mut Db<'_>,
+    mut positions: impl Iterator<Item = u64>,
+    pick: &mut impl FnMut(&mut Db<'_>, &[u64]) -> Result<Large<Vec<Element>>>,
+) -> Result<Large<Vec<Element>>> {
+    let (mut elements, mut bytes) = (Large(Vec::new()), 0);
+    while let drawn @ [_, ..] = &Vec::from_iter(positions.by_ref().take(DRAWS_MAX))[..] {
+        for (key, value) in pick(db, drawn)? {
+            bytes += size_of::<Element>() + key.len() + value.len();
+            db.hold(2 * ITEM_BYTES + key.len() + value.len())?;
+            elements.push((key, value));
+        }
+        db.release_copies();
+        db.check_size(bytes)?;
+    }
+    Ok(elements)
 }
 
 /// The field with its value, or the member with its score.

@@ -23,7 +23,7 @@ pub(super) const COMMANDS: &[Command] = &[
         .with_keys(1, -1, 1),
     Command::read("sintercard", -3, sintercard).without_keys().with_counted_keys(1),
     Command::write("sinterstore", -3, |db, it| store(db, it, Intersection)).with_keys(1, -1, 1),
-    Command::read("sismember", 3, |db, it| Ok(Reply::count(members::get(db, it, Set)?.is_some()))),
+    Command::read("sismember", 3, |db, it| members::has(db, it, Set).map(Reply::count)),
     Command::read("smembers", 2, |db, it| members::all(db, &it[0], Set).map(reply)),
     Command::read("smismember", -3, smismember),
     Command::remove("smove", 4, smove).with_keys(1, 2, 1),
@@ -65,7 +65,13 @@ fn smove(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
 fn spop(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
     let count = optional_count(&arguments[1..])?;
     let mut set = Collection::open(db, &arguments[0], Set)?;
-    let mut popped = members::sample(db, &arguments[0], &mut set, count.unwrap_or(1), false)?;
+    let mut popped = members::sample(
+        db,
+        (&arguments[0], set.len()),
+        count.unwrap_or(1),
+        false,
+        |db, positions| set.pick(db, positions, false),
+    )?;
     set.prefetch(db, popped.iter().map(|(member, _)| member))?;
     for (member, _) in popped.iter() {
         set.remove(db, member)?;

@@ -130,6 +130,19 @@ fn a_long_program_waits_for_many_pages_or_keys_at_once() {
     lines.extend(
         ["SORT l BY *cold", "SORT ids GET *cold->c", "GEORADIUS z -180 -85 9 km"].map(String::from),
     );
+    server.run(&String::from_iter((1..=400).map(|n| format!("XADD x {n} f v\n"))));
+    let reads =
+        "XREADGROUP GROUP g a COUNT 3 STREAMS x >\nXREADGROUP GROUP g b COUNT 1 STREAMS x >\n";
+    server.run(&format!("XGROUP CREATE x g 0\n{}", reads.repeat(100)));
+    lines.extend(
+        [
+            "ZREMRANGEBYRANK z 100 599",
+            "ZRANDMEMBER z -200",
+            "ZINTERCARD 2 z s",
+            "XGROUP DELCONSUMER x g a",
+        ]
+        .map(String::from),
+    );
     #[cfg(feature = "lua")]
     lines.push(format!("EVAL return(redis.call('del',unpack(ARGV))) 0{some}"));
     for line in lines {

@@ -18,6 +18,7 @@ use crate::collection::{Collection, Element, fetching_in_any_order};
 use crate::db::Db;
 use crate::error::{Error, Result};
 use crate::long::Large;
+use crate::program_limits::ITEM_BYTES;
 
 const SIGN: u64 = 1 << 63;
 
@@ -161,14 +162,26 @@ impl SortedSet {
         Ok(taken)
     }
 
-    /// Removes the members with these ranks. If few members remain, the others are not even read.
-    pub(super) fn remove_range(&mut self, db: &mut Db<'_>, ranks: Range<u64>) -> Result<()> {
-        if !self.0.is_rebuilt_without(db, 2 * (ranks.end - ranks.start)) {
-            return self.take(db, ranks).map(drop);
+    /// Removes the members with these ranks, one slice after another. If few members remain, the others are not even read.
+    pub(super) fn remove_range(&mut self, db: &mut Db<'_>, mut ranks: Range<u64>) -> Result<()> {
+        if self.0.is_rebuilt_without(db, 2 * (ranks.end - ranks.start)) {
+            let kept = [self.range(db, 0..ranks.start)?, self.range(db, ranks.end..self.len())?];
+            self.0.clear();
+            return kept.into_iter().flatten().try_for_each(|(it, score)| self.put(db, &it, score));
         }
-        let kept = [self.range(db, 0..ranks.start)?, self.range(db, ranks.end..self.len())?];
-        self.0.clear();
-        kept.into_iter().flatten().try_for_each(|(member, score)| self.put(db, &member, score))
+        while !ranks.is_empty() {
+            let (positions, mut bytes) = (self.positions(ranks.clone()), 0);
+            let keys = self.0.map_slice(db, positions.clone(), |db, key, _| {
+                bytes += ITEM_BYTES + key.len();
+                db.hold(ITEM_BYTES + key.len())?;
+                key.get(9..).map(member_key).ok_or(Error::DAMAGED)
+            })?;
+            ranks.end -= keys.len() as u64;
+            self.0.remove_range(db, positions.start..positions.start + keys.len() as u64)?;
+            self.0.remove_slice(db, keys, None)?;
+            db.release_held(bytes);
+        }
+        Ok(())
     }
 
     fn positions(&self, ranks: Range<u64>) -> Range<u64> {

@@ -15,7 +15,6 @@
 //!   n G t time id    empty
 //! ```
 
-use std::collections::BTreeSet;
 use std::ops::{Range, RangeInclusive};
 
 use bytes::{Buf, Bytes};
@@ -31,14 +30,11 @@ use crate::commands::positions::End;
 use crate::db::Db;
 use crate::error::{Error, Result, shown};
 use crate::long::Large;
-use crate::program_limits::ITEM_BYTES;
 
 /// A stream that has had a consumer group has an element with this key.
 const GROUPS_COUNTER: &[u8] = b"\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0i";
 /// Is stored in place of a number that is unknown.
 const UNKNOWN: u64 = u64::MAX;
-/// The pending entries of a removed consumer are read and removed in batches of this length.
-const BATCH_LEN: usize = 4096;
 /// One command moves so many pending entries from the future to the present.
 const CORRECTED_MAX: u64 = 32;
 pub(super) const ALL_IDS: RangeInclusive<Id> = Id::MIN..=Id::MAX;
@@ -259,22 +255,19 @@ impl Stream {
             return self.remove_between(db, group, *b"ot").map(|()| len(owned));
         }
         // The other orders come after the consumer's order, whose positions therefore stay valid.
-        let mut times = Large(BTreeSet::new());
-        for chunk in End::Front.chunks_from(BATCH_LEN as u64, owned.clone()) {
-            let elements = self.collection.range(db, chunk)?;
-            let keys = Vec::from_iter(elements.iter().map(|(key, _)| group.key(b'p', id_in(key))));
-            self.collection.remove_ascending(db, &keys, |key, mut value| {
+        let mut rest = owned.clone();
+        while !rest.is_empty() {
+            let by_id = |_: &mut Db<'_>, key: &[u8], _: &[u8]| Ok(group.key(b'p', id_in(key)));
+            let keys = self.collection.map_slice(db, rest.clone(), by_id)?;
+            rest.start += keys.len() as u64;
+            let mut by_time = Large(Vec::with_capacity(keys.len()));
+            let mut note_time = |key: &[u8], mut value: &[u8]| {
                 let [delivered_at] = numbers(&mut value)?;
-                times.insert((delivered_at, Id::of_key(id_in(key))?));
+                by_time.push(group.time_key(delivered_at, Id::of_key(id_in(key))?));
                 Ok(())
-            })?;
-            db.hold(keys.len() * ITEM_BYTES)?;
-            db.release_copies();
-        }
-        let mut keys = times.into_iter().map(|(time, id)| group.time_key(time, id)).peekable();
-        while keys.peek().is_some() {
-            let batch = Vec::from_iter(keys.by_ref().take(BATCH_LEN));
-            self.collection.remove_ascending(db, &batch, |_, _| Ok(()))?;
+            };
+            self.collection.remove_slice(db, keys, Some(&mut note_time))?;
+            self.collection.remove_slice(db, by_time, None)?;
         }
         self.collection.remove_range(db, owned.clone()).map(|()| len(owned))
     }

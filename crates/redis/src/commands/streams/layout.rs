@@ -16,8 +16,7 @@ use prost::encoding::encode_varint;
 use ringfort_request::redis::keys::Kind;
 
 use super::id::Id;
-use crate::collection::{Collection, Element, fetching_in_any_order};
-use crate::commands::members;
+use crate::collection::{Collection, Element};
 use crate::db::Db;
 use crate::error::{Error, Result};
 use crate::long::Large;
@@ -100,12 +99,13 @@ impl Stream {
     /// Returns how many of the entries existed.
     pub(super) fn remove(&mut self, db: &mut Db<'_>, ids: &[Id]) -> Result<u64> {
         let before = self.len();
-        self.collection.prefetch(db, ids.iter().map(|id| id.key()))?;
+        self.prefetch(db, ids.iter().copied())?;
         for id in ids {
             if self.collection.remove(db, &id.key())?.is_some() {
                 self.collection.stream_len = self.collection.stream_len.saturating_sub(1);
                 self.deleted_id_max = self.deleted_id_max.max(*id);
             }
+            db.release_copies();
         }
         Ok(before - self.len())
     }
@@ -134,10 +134,8 @@ impl Stream {
     /// The id of the oldest entry, or `0-0`.
     pub(super) fn first_id(&mut self, db: &mut Db<'_>) -> Result<Id> {
         let first = self.first_position();
-        match self.len() {
-            0 => Ok(Id::MIN),
-            _ => Id::of_key(&members::at(db, &mut self.collection, first)?.0),
-        }
+        let mut ids = self.collection.map(db, first..first + 1, |_, key, _| Id::of_key(key))?;
+        Ok(ids.pop().unwrap_or(Id::MIN))
     }
 
     pub(super) fn entries(&mut self, db: &mut Db<'_>, indexes: Range<u64>) -> Result<Vec<Reply>> {
@@ -171,7 +169,7 @@ impl Stream {
         db: &mut Db<'_>,
         ids: impl Iterator<Item = Id>,
     ) -> Result<()> {
-        fetching_in_any_order(db, ids, |db, id| self.collection.probe(db, &id.key()).map(drop))
+        self.collection.prefetch_lightly(db, ids.map(Id::key))
     }
 
     fn first_position(&self) -> u64 {

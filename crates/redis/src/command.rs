@@ -75,7 +75,8 @@ impl MovableKeys {
     }
 }
 
-/// A command. A new command needs a function, one line in the table of its module, and one line in `help/commands.txt`.
+/// A command. A new command needs a function, and one line each in the table of its module, in `help/commands.txt`, and in
+/// `tests/main/costs/cases.txt`.
 #[derive(Clone, Copy, Debug)]
 pub struct Command {
     /// The name in lower case.

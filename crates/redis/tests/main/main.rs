@@ -3,6 +3,7 @@
 mod any_input;
 mod any_pages;
 mod cold;
+mod costs;
 mod differential;
 mod flushes;
 mod general;

@@ -10,6 +10,8 @@ thread_local! {
     pub(crate) static CALLS: Cell<u64> = const { Cell::new(0) };
     /// The bytes that the thread has allocated, less the bytes that it has freed.
     pub(crate) static BYTES: Cell<isize> = const { Cell::new(0) };
+    /// All bytes that the thread has allocated.
+    pub(crate) static ALLOCATED: Cell<usize> = const { Cell::new(0) };
 }
 
 struct Counting;
@@ -20,6 +22,7 @@ static ALLOCATOR: Counting = Counting;
 fn count(bytes: isize) {
     CALLS.with(|it| it.set(it.get() + 1));
     BYTES.with(|it| it.set(it.get() + bytes));
+    ALLOCATED.with(|it| it.set(it.get() + bytes.max(0).unsigned_abs()));
 }
 
 // SAFETY: Every call goes unchanged to the system's allocator, and counting allocates nothing.

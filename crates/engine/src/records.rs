@@ -8,6 +8,7 @@ mod index;
 mod large;
 mod leaf;
 mod locators;
+mod patches;
 mod record;
 mod table;
 mod template;

@@ -18,13 +18,19 @@ const RECURSIVE: [&[&str]; 3] = [
         "redis/src/script/globals.rs",
         "redis/src/script/run.rs",
     ],
-    // A `Db` keeps the open collection of a series, and a collection reads its pages through the `Db`.
+    // A `Db` keeps the collection of a series, its leader keeps the open trees, and a collection reads its pages through the `Db`.
     &[
+        "redis/src/collection/fetching.rs",
+        "redis/src/collection/journal.rs",
         "redis/src/collection/mod.rs",
+        "redis/src/collection/open_trees.rs",
         "redis/src/collection/pager.rs",
         "redis/src/collection/tree.rs",
+        "redis/src/collection/versions.rs",
+        "redis/src/collection/write_back.rs",
         "redis/src/db.rs",
         "redis/src/db/pages.rs",
+        "redis/src/leader.rs",
     ],
     // The shared state lists the open trees, and a tree leaves that list when it closes.
     &["tables/src/lsm/shared.rs", "tables/src/lsm/tree.rs"],

@@ -137,7 +137,19 @@ impl Collection {
     }
 
     pub(crate) fn get(&mut self, db: &mut Db<'_>, key: &[u8]) -> Result<Option<Bytes>> {
-        Ok(self.find(db, key)?.1)
+        self.convert(db, key, Db::copy)
+    }
+
+    /// Converts the value of an element, if the element exists.
+    #[inline]
+    pub(crate) fn convert<'a, T>(
+        &mut self,
+        db: &mut Db<'a>,
+        key: &[u8],
+        convert: impl FnOnce(&mut Db<'a>, &[u8]) -> Result<T>,
+    ) -> Result<Option<T>> {
+        let path = self.tree.find(db, Target::Key(key))?;
+        self.value_at(&path, key)?.map(|value| convert(db, value)).transpose()
     }
 
     /// Whether an element exists. A large element does not stay in memory.
@@ -163,18 +175,7 @@ impl Collection {
         db: &mut Db<'_>,
         positions: Range<u64>,
     ) -> Result<Large<Vec<Element>>> {
-        let count = positions.end.min(self.tree.elements()).saturating_sub(positions.start);
-        // A vector that grows would copy millions of elements without a pause. A forged page can have any count.
-        let count_max = db.program_bytes_max().min(1 << 28) / size_of::<Element>();
-        let mut elements =
-            Large(Vec::with_capacity(usize::try_from(count).unwrap_or(0).min(count_max)));
-        if !positions.is_empty() {
-            self.tree.visit(db, positions, |db, _, entry| {
-                elements.push((db.copy(entry.key)?, db.copy(entry.value)?));
-                Ok(())
-            })?;
-        }
-        Ok(elements)
+        self.map(db, positions, |db, key, value| Ok((db.copy(key)?, db.copy(value)?)))
     }
 
     /// Those of the positions whose elements have this value.
@@ -221,36 +222,32 @@ impl Collection {
         })
     }
 
-    /// Sets an element, and returns its earlier value.
-    pub(crate) fn put(
-        &mut self,
-        db: &mut Db<'_>,
-        key: &[u8],
-        value: &[u8],
-    ) -> Result<Option<Bytes>> {
+    /// Sets an element, and returns whether the element is new.
+    pub(crate) fn put(&mut self, db: &mut Db<'_>, key: &[u8], value: &[u8]) -> Result<bool> {
         self.update(db, key, |_| Ok(Some(value)))
     }
 
-    /// Sets an element to a function of its earlier value, unless that function returns `None`. Returns the earlier value.
+    /// Sets an element to a function of its earlier value, unless that function returns `None`. Returns whether the element was absent.
     pub(crate) fn update<V: AsRef<[u8]>>(
         &mut self,
         db: &mut Db<'_>,
         key: &[u8],
         new: impl FnOnce(Option<&[u8]>) -> Result<Option<V>>,
-    ) -> Result<Option<Bytes>> {
-        let (path, old) = self.find(db, key)?;
-        if let Some(value) = new(old.as_deref())?
-            && old.as_deref() != Some(value.as_ref())
-        {
+    ) -> Result<bool> {
+        let path = self.tree.find(db, Target::Key(key))?;
+        let old = self.value_at(&path, key)?;
+        let exists = old.is_some();
+        if let Some(value) = new(old)?.filter(|value| old != Some(value.as_ref())) {
             let inserted = Inserted { key, value: value.as_ref() };
-            self.tree.splice(db, &path, old.is_some().into(), Some(inserted))?;
+            self.tree.splice(db, &path, exists.into(), Some(inserted))?;
         }
-        Ok(old)
+        Ok(!exists)
     }
 
     /// Removes an element, and returns its value.
     pub(crate) fn remove(&mut self, db: &mut Db<'_>, key: &[u8]) -> Result<Option<Bytes>> {
-        let (path, old) = self.find(db, key)?;
+        let path = self.tree.find(db, Target::Key(key))?;
+        let old = self.value_at(&path, key)?.map(|value| db.copy(value)).transpose()?;
         if old.is_some() {
             self.tree.splice(db, &path, 1, None)?;
         }
@@ -404,11 +401,10 @@ impl Collection {
             .try_for_each(|(key, value)| self.splice_at(db, u64::MAX, 0, Inserted { key, value }))
     }
 
-    fn find(&mut self, db: &mut Db<'_>, key: &[u8]) -> Result<(Path, Option<Bytes>)> {
-        let path = self.tree.find(db, Target::Key(key))?;
-        let entry = self.tree.entry(&path)?.filter(|entry| entry.key == key);
-        let value = entry.map(|entry| db.copy(entry.value)).transpose()?;
-        Ok((path, value))
+    /// The value at the end of the path of a search for a key, if the key exists.
+    #[inline]
+    fn value_at(&self, path: &Path, key: &[u8]) -> Result<Option<&[u8]>> {
+        Ok(self.tree.entry(path)?.filter(|entry| entry.key == key).map(|entry| entry.value))
     }
 
     fn splice_at(

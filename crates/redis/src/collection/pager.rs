@@ -231,10 +231,11 @@ impl Pager {
     }
 
     /// Removes a page, and returns the page if it is in memory. An inner page and a page that is behind have to be in memory.
-    pub(super) fn free(&mut self, number: u64) -> Option<Page> {
+    pub(super) fn free(&mut self, db: &mut Db<'_>, number: u64) -> Option<Page> {
         let slot = self.change(number).is_ok().then(|| self.slots.swap(number, None)).flatten();
         let parts = slot.as_ref().map_or(1, |slot| slot.stored.parts);
         self.command.freed.extend((0..parts).map(|part| stored::part_number(number, part)));
+        self.release(db, slot.as_ref().map_or(0, |slot| SLOT_BYTES + slot.stored.len));
         slot.map(|slot| slot.page)
     }
 

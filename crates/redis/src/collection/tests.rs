@@ -80,7 +80,8 @@ fn change_both(
     } else {
         let at = model.partition_point(|(other, _)| *other < key);
         let old = model.get(at).is_some_and(|it| it.0 == key).then(|| model.remove(at).1);
-        assert_eq!((tree.rank(db, &key)?, tree.put(db, &key, &value)?), (at as u64, old));
+        assert_eq!((tree.rank(db, &key)?, &tree.get(db, &key)?), (at as u64, &old));
+        assert_eq!(tree.put(db, &key, &value)?, old.is_none());
         model.insert(at, (key, value));
     }
     assert_eq!(tree.len(), model.len() as u64);

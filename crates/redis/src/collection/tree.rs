@@ -288,7 +288,7 @@ impl Tree {
             page.bytes().len() > page_bytes || has_shrunk && page.is_nearly_empty(page_bytes)
         };
         let mut is_child_unbalanced = is_unbalanced(page);
-        leaves.into_iter().for_each(|leaf| drop(self.pager.free(leaf.number)));
+        leaves.into_iter().for_each(|leaf| drop(self.pager.free(db, leaf.number)));
         for &(parent, index) in path.above.iter().rev() {
             let (Child { number, elements, .. }, _) = self.child(parent, index)?;
             let child = Child::changed(number, recount(elements, removed, inserted));
@@ -296,7 +296,7 @@ impl Tree {
             page.set_child(index, child);
             if child.elements == 0 {
                 page.replace(index..index + 1, None);
-                self.pager.free(number);
+                self.pager.free(db, number);
             } else if is_child_unbalanced {
                 let index = if has_shrunk { self.merge(db, parent, index)? } else { index };
                 self.split(db, parent, index, place)?;
@@ -328,7 +328,7 @@ impl Tree {
             return Ok(index);
         }
         let separator = self.child(parent, left + 1)?.1.to_vec();
-        let next = self.pager.free(second.number).ok_or(Error::DAMAGED)?;
+        let next = self.pager.free(db, second.number).ok_or(Error::DAMAGED)?;
         self.pager.change(first.number)?.append(&separator, next);
         let parent = self.pager.change(parent)?;
         parent.set_child(left, Child::changed(first.number, first.elements + second.elements));
@@ -369,7 +369,8 @@ impl Tree {
             } else if root.is_redundant() {
                 let (child, level) = (root.child(0), root.level - 1);
                 self.pager.load(db, child, level)?;
-                *self.pager.change(ROOT)? = self.pager.free(child.number).ok_or(Error::DAMAGED)?;
+                *self.pager.change(ROOT)? =
+                    self.pager.free(db, child.number).ok_or(Error::DAMAGED)?;
             } else if root.split_index(db.page_bytes(), place).is_some() {
                 let below = std::mem::replace(root, Page::empty(root.level + 1));
                 let child = Child::changed(self.pager.add(db, below), 0);

@@ -179,7 +179,11 @@ impl Source {
     fn scores(&mut self, db: &mut Db<'_>, members: &[Scored]) -> Result<Vec<Option<f64>>> {
         db.spend(members.iter().map(|(member, _)| (256 + member.len() as u64) / 4).sum())?;
         let key = |(member, _): &Scored| {
-            if self.has_scores { member_key(member).into() } else { member.clone() }
+            if self.has_scores {
+                Bytes::copy_from_slice(&member_key(member))
+            } else {
+                member.clone()
+            }
         };
         let keys: Large<Vec<Bytes>> = paced(members).map(key).collect();
         self.reader.read(db, |db, collection| {

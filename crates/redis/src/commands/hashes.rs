@@ -38,7 +38,7 @@ fn hset(db: &mut Db<'_>, arguments: &[Bytes], command: &str) -> Result<Reply> {
     let (mut hash, mut added) = (Collection::open(db, &arguments[0], Hash)?, 0);
     hash.prefetch(db, pairs.iter().map(|[field, _]| field))?;
     for [field, value] in pairs {
-        added += i64::from(hash.put(db, field, value)?.is_none());
+        added += i64::from(hash.put(db, field, value)?);
     }
     hash.touch();
     hash.save(db, "hset").map(|()| Reply::Integer(added))

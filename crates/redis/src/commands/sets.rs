@@ -39,7 +39,7 @@ fn sadd(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
     let (mut set, mut added) = (Collection::open(db, &arguments[0], Set)?, 0);
     set.prefetch(db, &arguments[1..])?;
     for member in &arguments[1..] {
-        added += i64::from(set.put(db, member, b"")?.is_none());
+        added += i64::from(set.put(db, member, b"")?);
     }
     set.save(db, "sadd").map(|()| Reply::Integer(added))
 }

@@ -98,7 +98,7 @@ impl Pager {
     /// Removes the pages of a tree that has only its root page, and returns the entries of that page.
     fn dissolve(&mut self, db: &mut Db<'_>) -> Result<Vec<u8>> {
         self.versions.clear();
-        let root = self.free(ROOT).ok_or(Error::DAMAGED)?;
+        let root = self.free(db, ROOT).ok_or(Error::DAMAGED)?;
         // A journal can have thousands of segments. The sweeper deletes them, and finds them as long as the root page exists.
         let is_swept = self.version.journal.is_some() && db.leader.has(TreeGuard::JournalsAreSwept);
         if let Some(mut pages) = self.version.pages.filter(|_| !is_swept) {

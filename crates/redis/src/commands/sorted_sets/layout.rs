@@ -13,6 +13,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use ringfort_request::redis::keys::Kind;
+use smallvec::SmallVec;
 
 use crate::collection::{Collection, Element, fetching_in_any_order};
 use crate::db::Db;
@@ -24,6 +25,9 @@ const SIGN: u64 = 1 << 63;
 
 /// A member with its score.
 pub(crate) type Scored = (Bytes, f64);
+
+/// The key of an element. That of a short member needs no allocation.
+type ElementKey = SmallVec<[u8; 64]>;
 
 pub(crate) struct SortedSet(Collection);
 
@@ -53,7 +57,7 @@ impl SortedSet {
     }
 
     pub(crate) fn score(&mut self, db: &mut Db<'_>, member: &[u8]) -> Result<Option<f64>> {
-        self.0.get(db, &member_key(member))?.as_deref().map(decode_score).transpose()
+        self.0.convert(db, &member_key(member), |_, score| decode_score(score))
     }
 
     /// Lets the disk read the scores of these members at once.
@@ -91,12 +95,14 @@ impl SortedSet {
         member: &[u8],
         change: impl FnOnce(Option<f64>) -> Result<Option<f64>>,
     ) -> Result<()> {
-        let mut new = None;
-        let old = self.0.update(db, &member_key(member), |old| {
-            new = change(old.map(decode_score).transpose()?)?.map(|it| ordered(it).to_be_bytes());
+        let (mut old, mut new) = (None, None);
+        self.0.update(db, &member_key(member), |stored| {
+            old = stored.map(<[u8; 8]>::try_from).transpose().map_err(|_| Error::DAMAGED)?;
+            new =
+                change(stored.map(decode_score).transpose()?)?.map(|it| ordered(it).to_be_bytes());
             Ok(new)
         })?;
-        let Some(new) = new.filter(|new| old.as_deref() != Some(new)) else { return Ok(()) };
+        let Some(new) = new.filter(|new| old != Some(*new)) else { return Ok(()) };
         if let Some(old) = old {
             self.0.remove(db, &score_key(&old, member))?;
         }
@@ -140,11 +146,10 @@ impl SortedSet {
         db: &mut Db<'_>,
         ranks: Range<u64>,
     ) -> Result<Large<Vec<Scored>>> {
-        let decode = |(key, _): Element| {
+        self.0.map(db, self.positions(ranks), |db, key, _| {
             let score = decode_score(key.get(1..9).ok_or(Error::DAMAGED)?)?;
-            Ok((key.slice(9..), score))
-        };
-        self.0.range(db, self.positions(ranks))?.into_iter().map(decode).collect()
+            Ok((db.copy(&key[9..])?, score))
+        })
     }
 
     /// Removes and returns the members with these ranks.
@@ -174,7 +179,7 @@ impl SortedSet {
             let keys = self.0.map_slice(db, positions.clone(), |db, key, _| {
                 bytes += ITEM_BYTES + key.len();
                 db.hold(ITEM_BYTES + key.len())?;
-                key.get(9..).map(member_key).ok_or(Error::DAMAGED)
+                key.get(9..).map(|it| member_key(it).into_vec()).ok_or(Error::DAMAGED)
             })?;
             ranks.end -= keys.len() as u64;
             self.0.remove_range(db, positions.start..positions.start + keys.len() as u64)?;
@@ -193,8 +198,8 @@ impl SortedSet {
     }
 }
 
-pub(crate) fn member_key(member: &[u8]) -> Vec<u8> {
-    [b"m", member].concat()
+pub(crate) fn member_key(member: &[u8]) -> ElementKey {
+    element_key(b'm', b"", member)
 }
 
 /// Decodes one of the first `len` elements.
@@ -217,6 +222,14 @@ pub(crate) fn ordered(score: f64) -> u64 {
     if bits & SIGN == 0 { bits ^ SIGN } else { !bits }
 }
 
-fn score_key(score: &[u8], member: &[u8]) -> Vec<u8> {
-    [b"s", score, member].concat()
+fn score_key(score: &[u8], member: &[u8]) -> ElementKey {
+    element_key(b's', score, member)
+}
+
+#[inline]
+fn element_key(part: u8, score: &[u8], member: &[u8]) -> ElementKey {
+    let mut key = ElementKey::from_elem(part, 1 + score.len() + member.len());
+    key[1..=score.len()].copy_from_slice(score);
+    key[1 + score.len()..].copy_from_slice(member);
+    key
 }

@@ -1,6 +1,7 @@
 //! The commands that name single members of a sorted set.
 
 use bytes::Bytes;
+use smallvec::SmallVec;
 
 use super::layout::SortedSet;
 use crate::commands::arguments::lowered;
@@ -72,7 +73,8 @@ pub(super) fn zrank(
 
 fn add(db: &mut Db<'_>, arguments: &[Bytes], mut options: Options) -> Result<Reply> {
     let pairs = options.parse(&arguments[1..])?;
-    let scores = paced(pairs).map(|[score, _]| float(score)).collect::<Result<Vec<_>>>()?;
+    let scores =
+        paced(pairs).map(|[score, _]| float(score)).collect::<Result<SmallVec<[f64; 2]>>>()?;
     let mut set = SortedSet::open(db, &arguments[0])?;
     set.prefetch_changes(
         db,

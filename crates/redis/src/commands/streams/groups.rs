@@ -352,7 +352,11 @@ impl Stream {
         new: &Pending,
     ) -> Result<()> {
         let value = encode([new.delivered_at, new.deliveries, new.owner_number], &new.owner);
-        let old = self.collection.put(db, &group.key(b'p', &new.id.key()), &value)?;
+        let mut old = None;
+        self.collection.update(db, &group.key(b'p', &new.id.key()), |earlier| {
+            old = earlier.map(Bytes::copy_from_slice);
+            Ok(Some(&value))
+        })?;
         self.unindex(db, group, new.id, old)?;
         group.index_keys(new).iter().try_for_each(|key| self.collection.put(db, key, b"").map(drop))
     }

@@ -23,8 +23,8 @@ const EFFECT_BYTES: usize = 256;
 /// The memory that a worker keeps for its next round. That is enough for about 2,000 keys, and a larger buffer is freed.
 const KEPT_BYTES_MAX: usize = 512 << 10;
 /// So many bytes that a round's patches leave in place do not count towards its size. A replica that is writing a snapshot or has just
-/// flushed its tables may have to copy them all.
-const IN_PLACE_BYTES_MAX: usize = 64 << 20;
+/// flushed its tables may have to read and copy them all, and reads only this much ahead for one entry.
+const IN_PLACE_BYTES_MAX: usize = 16 << 20;
 
 /// The new state of a key.
 #[derive(Debug, Default)]

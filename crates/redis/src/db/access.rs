@@ -203,7 +203,7 @@ impl Db<'_> {
             self.check_write(len)?;
         }
         let (search, slot) = self.buffer.search(&self.key, self.search);
-        let (earlier, origin, work) = match slot {
+        let (earlier, origin, (work, copied)) = match slot {
             Some(slot) => (slot.value_len(), Origin::of(slot), (READ_WORK, len / 4)),
             None => {
                 let stored_len = self.store.replaces(&self.key);
@@ -214,8 +214,8 @@ impl Db<'_> {
         };
         // Edits cost only what they add to the value.
         let bytes =
-            if edits.is_some() { 2 * len.saturating_sub(earlier.unwrap_or(0)) } else { work.1 };
-        self.spend(work.0 + bytes as u64)?;
+            if edits.is_some() { 2 * len.saturating_sub(earlier.unwrap_or(0)) } else { copied };
+        self.spend(work + bytes as u64)?;
         if earlier.is_some() || write.value.is_some() {
             if self.request.is_trial {
                 return Err(Obstacle::Write.into());

@@ -121,7 +121,11 @@ impl Db<'_> {
         // The copy of a string that has doubled costs no more than its growth, and later reads can share that copy.
         let has_doubled = view.stored_len() > 2 * view.base.stored.len();
         if view.stored_len() <= COPIED_BYTES_MAX || has_doubled || !view.keeps_start() {
-            return self.put(name, Entry::of_string(view.read(0..view.len()), view.due()));
+            // Another API may have stored an escape that the string does not need. A new deadline must not remove that escape.
+            let is_edited =
+                view.edits.covered_bytes > 0 || view.stored_len() != view.base.stored.len();
+            let edited = is_edited.then(|| Entry::of_string(view.read(0..view.len()), view.due()));
+            return self.put(name, edited.unwrap_or(view.base));
         }
         self.put_edited(name, view.base, Some(view.edits))
     }

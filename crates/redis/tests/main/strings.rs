@@ -92,7 +92,7 @@ fn a_round_changes_a_limited_number_of_large_strings() {
     let names = Vec::from_iter((0..20).map(|number| number.to_string()));
     let mut server = with_strings(&Vec::from_iter(names.iter().map(String::as_str)), 4 << 20);
     let lines = Vec::from_iter(names.iter().map(|name| format!("EXPIRE {name} 9")));
-    assert_eq!(run_round(&mut server, &lines).0, 17);
+    assert_eq!(run_round(&mut server, &lines).0, 5);
 }
 
 /// A random command on the key `a`, whose effect is also applied to `model`.
@@ -170,4 +170,13 @@ fn commands_see_the_changes_of_their_round_and_not_those_of_a_refused_program() 
     round.run((&mut server.store, &mut server.leader), &request, admit).unwrap();
     server.store.apply(round.finish().to_vec());
     assert_eq!(server.run("GETRANGE a 8 12\nSTRLEN a"), "$5\r\nabaea\r\n:3000\r\n");
+}
+
+#[test]
+fn a_new_deadline_keeps_the_bytes_that_another_api_has_stored() {
+    let (mut server, key) = (Server::new(1), keys::key(0, b"k"));
+    let value = bytes::Bytes::from([&MARKER[..], b"\0hello"].concat());
+    server.store.apply(vec![Effect::Put { key: key.clone(), value: value.clone(), due: None }]);
+    assert_eq!(server.run("EXPIRE k 9"), ":1\r\n");
+    assert_eq!(server.store.keys[&key].value, value);
 }

@@ -3,7 +3,7 @@
 //! ```text
 //!  index     keys in order, with short values  scans; point reads and writes of short values
 //!  records   hash of key → record              point reads and writes of long values
-//!  history   superseded records by key         only those that an open snapshot has not read yet
+//!  history   superseded values                 only those that an open snapshot has not read yet
 //!  views     one per snapshot: its sequence number and the next key to read
 //! ```
 //!
@@ -36,12 +36,12 @@ const WARMED_KEY_BYTES_MAX: usize = 256;
 /// The content of one store since it was created, loaded or installed.
 pub(super) struct Content {
     pub(super) group: GroupId,
-    hasher: Arc<KeyHasher>,
+    pub(super) hasher: Arc<KeyHasher>,
     pub(super) applied: Applied,
     pub(super) size: StoreSize,
     /// The sequence number of new writes. It is higher than that of every view.
     sequence: Sequence,
-    records: PointTable,
+    pub(super) records: PointTable,
     pub(super) index: OrderedIndex,
     pub(super) history: History,
     pub(super) views: BTreeMap<SnapshotId, View>,
@@ -53,12 +53,12 @@ impl Content {
         Self {
             group,
             index: OrderedIndex::new(Arc::clone(&hasher)),
+            history: History::new(Arc::clone(&hasher)),
             hasher,
             applied: Applied::default(),
             size: StoreSize::default(),
             sequence: Sequence::default(),
             records: PointTable::new(),
-            history: History::default(),
             views: BTreeMap::new(),
         }
     }
@@ -71,16 +71,6 @@ impl Content {
             Some(value) => Some(Value::Borrowed(value)),
             None => self.records.find(hash, key).map(|record| Value::Record(RecordValue(record))),
         }
-    }
-
-    /// Returns the value that belongs to an entry of the index, with the sequence number of its write.
-    #[inline]
-    pub(super) fn resolve<'a>(&'a self, entry: Entry<'a>, key: &[u8]) -> (Sequence, &'a [u8]) {
-        entry.written().unwrap_or_else(|| {
-            let record = self.records.find(self.hasher.hash(key), key);
-            let record = record.expect("a key without a packed value has a record");
-            (record.sequence(), record.value())
-        })
     }
 
     /// See [`StorageEngine::warm`](crate::StorageEngine::warm).
@@ -116,10 +106,10 @@ impl Content {
                 WriteOperation::Patch { key, head, patch } if self.patch(key, (head, patch)) => {}
                 WriteOperation::Patch { key, head, patch } => {
                     let old = self.get(key).unwrap_or(Value::Borrowed(&[]));
-                    self.put(Record::patched(self.sequence, key, &old, (head, patch)), scratch);
+                    self.put(Record::patched(self.sequence, key, &old, (head, patch)));
                 }
                 WriteOperation::Delete { key } => {
-                    let spot = self.vacate(key, scratch);
+                    let spot = self.vacate(key);
                     self.index.remove(spot, key);
                 }
             }
@@ -131,11 +121,11 @@ impl Content {
     fn set(&mut self, key: &[u8], value: [&[u8]; 2], scratch: &mut Vec<u8>) {
         let value_len = value[0].len() + value[1].len();
         if value_len <= PACKED_VALUE_BYTES_MAX {
-            let spot = self.vacate(key, scratch);
+            let spot = self.vacate(key);
             self.index.put(spot, key, Some(Packed { sequence: self.sequence, value }));
             self.count(key.len() + value_len);
         } else if !self.overwrite(key, value) {
-            self.put(Record::new(self.sequence, key, value, scratch), scratch);
+            self.put(Record::new(self.sequence, key, value, scratch));
         }
     }
 
@@ -152,45 +142,45 @@ impl Content {
     /// See [`StorageEngine::spare_bytes`](crate::StorageEngine::spare_bytes).
     pub(super) fn spare_bytes(&self, key: &[u8]) -> Option<usize> {
         let record = self.records.find(self.hasher.hash(key), key);
-        record
-            .filter(|it| !is_needed(&self.views, key, it.sequence(), self.sequence))?
-            .spare_bytes()
+        record.filter(|it| keeper(&self.views, key, it.sequence()).is_none())?.spare_bytes()
     }
 
     /// Applies a patch in place. Returns false if the patch needs a copy.
     fn patch(&mut self, key: &[u8], patch: (&[u8], &BodyPatch)) -> bool {
         let Some(record) = self.records.find_mut(self.hasher.hash(key), key) else { return false };
         let old_len = record.value().len() as u64;
-        let is_patched = !is_needed(&self.views, key, record.sequence(), self.sequence)
+        let is_patched = keeper(&self.views, key, record.sequence()).is_none()
             && record.patch(self.sequence, patch);
         self.size.bytes = self.size.bytes - old_len + record.value().len() as u64;
         is_patched
     }
 
     /// Sets a key to a record of its own.
-    fn put(&mut self, record: Record, scratch: &mut Vec<u8>) {
+    fn put(&mut self, record: Record) {
         let key = record.key();
         self.count(record.joined().len());
         if let Some(current) = self.records.find_mut(self.hasher.hash(key), key) {
             let old = std::mem::replace(current, record);
             return self.supersede(old);
         }
-        let spot = self.vacate(key, scratch);
+        let spot = self.vacate(key);
         self.index.put(spot, key, None);
         self.records.put_new(record, &self.hasher);
     }
 
     /// Supersedes the value of a key, if there is one. The caller then has to replace or remove the entry at the returned spot.
     #[inline]
-    fn vacate(&mut self, key: &[u8], scratch: &mut Vec<u8>) -> Spot {
+    fn vacate(&mut self, key: &[u8]) -> Spot {
         let hash = self.hasher.hash(key);
         let spot = self.index.locate(hash, key);
         match self.index.entry(spot).map(Entry::written) {
             None => {}
-            Some(Some((written, value))) if is_needed(&self.views, key, written, self.sequence) => {
-                self.supersede(Record::new(written, key, [value, &[]], scratch));
+            Some(Some((written, value))) => {
+                if let Some(view) = keeper(&self.views, key, written) {
+                    self.history.keep_packed(view, key, (written, value).into());
+                }
+                self.uncount(key.len() + value.len());
             }
-            Some(Some((_, value))) => self.uncount(key.len() + value.len()),
             Some(None) => {
                 let old = self.records.remove(hash, key, &self.hasher);
                 self.supersede(old.expect("a key without a packed value has a record"));
@@ -202,8 +192,8 @@ impl Content {
     /// Keeps a replaced or deleted record if a snapshot still needs it.
     fn supersede(&mut self, old: Record) {
         self.uncount(old.joined().len());
-        if is_needed(&self.views, old.key(), old.sequence(), self.sequence) {
-            self.history.keep(old, self.sequence);
+        if let Some(view) = keeper(&self.views, old.key(), old.sequence()) {
+            self.history.keep_record(view, old);
         }
     }
 
@@ -227,8 +217,8 @@ impl Content {
         let mut buffer = Vec::new();
         for entry in self.index.walk(range) {
             let key = entry.key(&mut buffer);
-            if !range.contains(key) || visitor(key, self.resolve(entry, key).1) == ScanControl::Stop
-            {
+            let value = || self.records.resolve(entry, key, &self.hasher).1;
+            if !range.contains(key) || visitor(key, value()) == ScanControl::Stop {
                 return;
             }
         }
@@ -241,30 +231,23 @@ impl Content {
         self.sequence = self.sequence.next();
     }
 
-    /// Ends a snapshot and drops the records that only it needed.
+    /// Ends a snapshot and drops the values that only it needed.
     pub(super) fn remove_view(&mut self, id: SnapshotId) {
-        if self.views.remove(&id).is_none() {
-            return;
-        }
-        if self.views.is_empty() {
-            self.history.clear();
-        } else if self.history.len() > 0 {
-            let views = &self.views;
-            self.history
-                .retain(|key, from, until| views.values().any(|view| view.needs(key, from, until)));
+        let Some(ended) = self.views.remove(&id) else { return };
+        let older = self.views.range(..id).map(|(_, view)| view);
+        match older.clone().next() {
+            None => self.history.drop_layer(ended.sequence),
+            Some(_) => self.history.pass_on(ended.sequence, |key, written| {
+                Some(older.clone().rfind(|view| view.needs(key, written))?.sequence)
+            }),
         }
     }
 }
 
-/// Whether a snapshot still has to read a value that was written at `from`, if a write at `until` supersedes it.
+/// The newest view that still has to read the current value of a key. Views with higher ids are newer.
 #[inline]
-fn is_needed(
-    views: &BTreeMap<SnapshotId, View>,
-    key: &[u8],
-    from: Sequence,
-    until: Sequence,
-) -> bool {
-    views.values().any(|view| view.needs(key, from, until))
+fn keeper(views: &BTreeMap<SnapshotId, View>, key: &[u8], written: Sequence) -> Option<Sequence> {
+    Some(views.values().rfind(|view| view.needs(key, written))?.sequence)
 }
 
 /// Builds a content from records in key order.

@@ -1,115 +1,100 @@
-//! Records that were overwritten or deleted while a snapshot still needs them.
+//! Values that were overwritten or deleted while a snapshot still needs them.
 //!
-//! A record written at sequence number `w` and superseded at `u` belongs to a snapshot with the
-//! number `S` if `w <= S < u`. So a snapshot sees at most one superseded record of a key.
+//! They are stored like current values, so a delete moves about as many bytes into the history as it frees in the store.
+//!
+//! Each value is kept once, in the *layer* of the newest view that needs it. The value was current when that view began, so it also belongs
+//! to each older view that began after the value's write. A view therefore reads its own layer and those of newer views. When a view ends,
+//! the older views inherit what they need from its layer.
 
-use std::borrow::Borrow;
-use std::cmp::Ordering;
-use std::collections::{BTreeMap, btree_map};
-use std::ops::Bound;
+use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use crate::records::{Record, Sequence};
+use crate::records::{KeyHasher, OrderedIndex, Packed, PointTable, Record, Sequence};
 
-/// A record and the sequence number at which it was superseded.
-struct Superseded {
-    record: Record,
-    until: Sequence,
-}
-
-/// Uses a record as a map key, which avoids a copy of its key. It is the first superseded record of
-/// the key, and stays until all of them are dropped.
-struct ByKey(Record);
-
-impl Borrow<[u8]> for ByKey {
-    fn borrow(&self) -> &[u8] {
-        self.0.key()
-    }
-}
-
-impl PartialEq for ByKey {
-    fn eq(&self, other: &Self) -> bool {
-        self.0.key() == other.0.key()
-    }
-}
-
-impl Eq for ByKey {}
-
-impl PartialOrd for ByKey {
-    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-impl Ord for ByKey {
-    fn cmp(&self, other: &Self) -> Ordering {
-        self.0.key().cmp(other.0.key())
-    }
-}
-
-/// Iterator over the keys of superseded records, in order. Created by [`History::range`].
-pub(super) struct SupersededKeys<'a>(btree_map::Range<'a, ByKey, Vec<Superseded>>);
-
-impl<'a> Iterator for SupersededKeys<'a> {
-    type Item = &'a [u8];
-
-    fn next(&mut self) -> Option<&'a [u8]> {
-        self.0.next().map(|(key, _)| key.0.key())
-    }
-}
-
-/// Superseded records by key.
-#[derive(Default)]
+/// Superseded values, by the sequence number of the view that keeps them.
 pub(super) struct History {
-    keys: BTreeMap<ByKey, Vec<Superseded>>,
-    records: u64,
+    hasher: Arc<KeyHasher>,
+    layers: BTreeMap<Sequence, Layer>,
+}
+
+/// The values that one view keeps. A view sees one value of a key at most, so no key occurs twice.
+struct Layer {
+    index: OrderedIndex,
+    /// The records of the keys that have no value in `index`.
+    records: PointTable,
+    len: u64,
 }
 
 impl History {
-    /// Adds a record that was superseded at `until`.
-    pub(super) fn keep(&mut self, record: Record, until: Sequence) {
-        self.records += 1;
-        let superseded = Superseded { record: record.clone(), until };
-        if let Some(versions) = self.keys.get_mut(record.key()) {
-            versions.push(superseded);
-        } else {
-            self.keys.insert(ByKey(record), vec![superseded]);
-        }
+    pub(super) fn new(hasher: Arc<KeyHasher>) -> Self {
+        Self { hasher, layers: BTreeMap::new() }
     }
 
-    /// Returns the superseded record of a key that the snapshot with the sequence number `at` sees.
-    pub(super) fn visible(&self, key: &[u8], at: Sequence) -> Option<&Record> {
-        if self.keys.is_empty() {
-            return None;
-        }
-        let versions = self.keys.get(key)?;
-        let visible = |kept: &&Superseded| kept.record.sequence() <= at && at < kept.until;
-        Some(&versions.iter().find(visible)?.record)
+    /// Keeps a short value for a view.
+    pub(super) fn keep_packed(&mut self, view: Sequence, key: &[u8], value: Packed<'_>) {
+        Self::add(&mut self.layers, &self.hasher, view, key, Some(value));
     }
 
-    /// Iterates over keys from a bound on, in order.
-    pub(super) fn range(&self, from: Bound<&[u8]>) -> SupersededKeys<'_> {
-        SupersededKeys(self.keys.range::<[u8], _>((from, Bound::Unbounded)))
+    /// Keeps the record of a long value for a view.
+    pub(super) fn keep_record(&mut self, view: Sequence, record: Record) {
+        let layer = Self::add(&mut self.layers, &self.hasher, view, record.key(), None);
+        layer.records.put_new(record, &self.hasher);
     }
 
-    /// Drops each record for which `needed` returns false. Its arguments are the key, and the
-    /// sequence numbers at which the record was written and superseded.
-    pub(super) fn retain(&mut self, needed: impl Fn(&[u8], Sequence, Sequence) -> bool) {
-        let mut records = 0;
-        self.keys.retain(|key, versions| {
-            versions.retain(|kept| needed(key.0.key(), kept.record.sequence(), kept.until));
-            records += versions.len() as u64;
-            !versions.is_empty()
+    /// The layers that a view has to read. It sees those of their values that were written before it began.
+    pub(super) fn layers_for(
+        &self,
+        view: Sequence,
+    ) -> impl Iterator<Item = (&OrderedIndex, &PointTable)> {
+        self.layers.range(view..).map(|(_, layer)| (&layer.index, &layer.records))
+    }
+
+    /// Drops the layer of a view that has ended.
+    pub(super) fn drop_layer(&mut self, view: Sequence) {
+        self.layers.remove(&view);
+    }
+
+    /// Moves each value in the layer of a view that has ended to the view that `heir` returns, and drops the other values. The arguments of
+    /// `heir` are the key and the sequence number of the write.
+    pub(super) fn pass_on(
+        &mut self,
+        view: Sequence,
+        heir: impl Fn(&[u8], Sequence) -> Option<Sequence>,
+    ) {
+        let Some(Layer { index, mut records, .. }) = self.layers.remove(&view) else { return };
+        index.drain(|key, entry| {
+            if let Some((written, value)) = entry.written() {
+                if let Some(heir) = heir(key, written) {
+                    self.keep_packed(heir, key, (written, value).into());
+                }
+            } else if let Some(record) = records.remove(self.hasher.hash(key), key, &self.hasher)
+                && let Some(heir) = heir(key, record.sequence())
+            {
+                self.keep_record(heir, record);
+            }
         });
-        self.records = records;
     }
 
-    /// Drops all records.
-    pub(super) fn clear(&mut self) {
-        *self = Self::default();
-    }
-
-    /// Number of records.
+    /// Number of values.
     pub(super) fn len(&self) -> u64 {
-        self.records
+        self.layers.values().map(|layer| layer.len).sum()
+    }
+
+    /// Adds a key to the layer of a view, and returns that layer.
+    fn add<'a>(
+        layers: &'a mut BTreeMap<Sequence, Layer>,
+        hasher: &Arc<KeyHasher>,
+        view: Sequence,
+        key: &[u8],
+        value: Option<Packed<'_>>,
+    ) -> &'a mut Layer {
+        let layer = layers.entry(view).or_insert_with(|| Layer {
+            index: OrderedIndex::without_locators(Arc::clone(hasher)),
+            records: PointTable::new(),
+            len: 0,
+        });
+        layer.index.put(layer.index.locate(0, key), key, value);
+        layer.len += 1;
+        layer
     }
 }

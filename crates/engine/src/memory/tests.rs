@@ -4,6 +4,7 @@
 mod damage;
 mod faults;
 mod fixture;
+mod packing;
 mod power;
 
 use ringfort_types::Index;

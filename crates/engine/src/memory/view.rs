@@ -1,10 +1,9 @@
 //! Reads a snapshot as a stream: the content as it was after one batch, part by part, while writes
 //! continue.
 //!
-//! Each part begins with the first key that was not read. It merges two ordered sequences: the current keys,
-//! and the keys of superseded records. If the current record of a key is not newer than the
-//! snapshot, it belongs to the snapshot. Otherwise, the history may have the record that was
-//! visible then. If it has none, the key was created later.
+//! Each part begins with the first key that was not read. It merges the current keys with those of
+//! the [history](super::history). Of all values that it finds for a key, at most one is not newer than the
+//! snapshot, and that value belongs to the snapshot. If there is none, the key did not exist then.
 
 mod parts;
 
@@ -24,7 +23,7 @@ enum Progress {
 
 /// One snapshot of a content.
 pub(super) struct View {
-    sequence: Sequence,
+    pub(super) sequence: Sequence,
     progress: Progress,
     encoder: Encoder,
 }
@@ -35,11 +34,9 @@ impl View {
         Self { sequence, progress: Progress::Header, encoder: Encoder::new(header) }
     }
 
-    /// Whether the view still has to read a record that was written at `from` and superseded at
-    /// `until`.
-    pub(super) fn needs(&self, key: &[u8], from: Sequence, until: Sequence) -> bool {
-        let visible = from <= self.sequence && self.sequence < until;
-        visible
+    /// Whether the view still has to read a value that was not superseded before the view began.
+    pub(super) fn needs(&self, key: &[u8], written: Sequence) -> bool {
+        written <= self.sequence
             && match &self.progress {
                 Progress::Header => true,
                 Progress::Records(next) => key >= &**next,

@@ -13,7 +13,8 @@
 //! Invariants:
 //! - The first separator is empty. Each other one is larger than every key before its leaf, and at most the first key of its leaf.
 //! - A leaf is empty only if it is the only leaf.
-//! - Exactly the keys with a packed value have a locator, except those that begin with [`SCANNED_KEY_BYTE`].
+//! - Exactly the keys with a packed value have a locator, except those that begin with [`SCANNED_KEY_BYTE`]. An index can also be created
+//!   [without locators](OrderedIndex::without_locators).
 //!
 //! A sparse leaf is merged with a neighbour, provided that both together leave space for further keys. So deletions free memory, and a
 //! merged leaf is not split again at once.
@@ -40,6 +41,7 @@ pub(crate) struct OrderedIndex {
     separators: BTreeMap<Box<[u8]>, LeafId>,
     leaves: Leaves,
     locators: PointTable<Locators>,
+    has_locators: bool,
 }
 
 /// Where a key is in an index, or where it belongs. Any change of the index outdates a spot.
@@ -63,22 +65,27 @@ impl OrderedIndex {
     pub(crate) fn new(hasher: Arc<KeyHasher>) -> Self {
         let mut leaves = Leaves::default();
         let separators = BTreeMap::from([(Box::default(), leaves.add(Leaf::new()))]);
-        Self { hasher, separators, leaves, locators: PointTable::new() }
+        Self { hasher, separators, leaves, locators: PointTable::new(), has_locators: true }
+    }
+
+    /// An empty index that saves the memory of locators. It searches for each key, and ignores the hashes that it is given.
+    pub(crate) fn without_locators(hasher: Arc<KeyHasher>) -> Self {
+        Self { has_locators: false, ..Self::new(hasher) }
     }
 
     /// Returns the value of a key, if that value is packed.
     #[inline]
     pub(crate) fn get(&self, hash: u64, key: &[u8]) -> Option<&[u8]> {
-        match is_scanned(key) {
-            true => self.entry(self.seek(hash, key))?.value(),
-            false => self.find(hash, key)?.1.value(),
+        match self.is_located(key) {
+            true => self.find(hash, key)?.1.value(),
+            false => self.entry(self.seek(hash, key))?.value(),
         }
     }
 
     /// Returns the spot of a key.
     #[inline]
     pub(crate) fn locate(&self, hash: u64, key: &[u8]) -> Spot {
-        let found = if is_scanned(key) { None } else { self.find(hash, key) };
+        let found = if self.is_located(key) { self.find(hash, key) } else { None };
         match found {
             Some((locator, _)) => Spot { hash, leaf: locator.leaf(), found: Ok(locator.slot()) },
             None => self.seek(hash, key),
@@ -114,7 +121,7 @@ impl OrderedIndex {
                 (leaf.insert(position, key, value), false)
             }
         };
-        if had_value != value.is_some() && !is_scanned(key) {
+        if had_value != value.is_some() && self.is_located(key) {
             let locator = Locator::new(spot.hash, spot.leaf, slot);
             match had_value {
                 true => self.remove_locator(spot.hash, locator),
@@ -132,12 +139,23 @@ impl OrderedIndex {
     /// Removes the key at a spot, if it exists.
     pub(crate) fn remove(&mut self, spot: Spot, key: &[u8]) {
         let Ok(slot) = spot.found else { return };
-        if self.leaves[spot.leaf].entry(slot).value().is_some() && !is_scanned(key) {
+        if self.leaves[spot.leaf].entry(slot).value().is_some() && self.is_located(key) {
             self.remove_locator(spot.hash, Locator::new(spot.hash, spot.leaf, slot));
         }
         self.leaves[spot.leaf].remove(slot);
         if self.leaves[spot.leaf].is_sparse() && self.separators.len() > 1 {
             self.merge_leaf_of(key);
+        }
+    }
+
+    /// Visits all keys in order, and frees each leaf as soon as it was visited.
+    pub(crate) fn drain(mut self, mut visitor: impl FnMut(&[u8], Entry<'_>)) {
+        let mut key = Vec::new();
+        for id in self.separators.into_values() {
+            let leaf = self.leaves.remove(id);
+            for entry in leaf.slots().iter().map(|slot| leaf.entry(*slot)) {
+                visitor(entry.key(&mut key), entry);
+            }
         }
     }
 
@@ -207,6 +225,19 @@ impl OrderedIndex {
         firsts
     }
 
+    /// Whether a key has a locator if its value is packed.
+    #[inline]
+    fn is_located(&self, key: &[u8]) -> bool {
+        self.has_locators && key.first() != Some(&SCANNED_KEY_BYTE)
+    }
+
+    /// The hash of an entry's key, if the entry has a locator.
+    fn located_hash(&self, entry: Entry<'_>, buffer: &mut Vec<u8>) -> Option<u64> {
+        entry.value()?;
+        let key = entry.key(buffer);
+        self.is_located(key).then(|| self.hasher.hash(key))
+    }
+
     /// Finds a key through its locator.
     #[inline]
     fn find(&self, hash: u64, key: &[u8]) -> Option<(Locator, Entry<'_>)> {
@@ -250,7 +281,7 @@ impl OrderedIndex {
         let right = &self.leaves[right_id];
         let mut hashes = [None; SLOTS];
         for (hash, slot) in hashes.iter_mut().zip(right.slots()) {
-            *hash = located_hash(right.entry(*slot), &self.hasher, &mut key);
+            *hash = self.located_hash(right.entry(*slot), &mut key);
         }
         // In a loop of their own, the reads of the buckets wait for memory at the same time.
         let touch = |hash: &u64| self.locators.segment(*hash).touch(*hash);
@@ -291,30 +322,17 @@ impl OrderedIndex {
     /// Removes a leaf, and inserts its entries before or after those of another leaf.
     fn move_entries(&mut self, source_id: LeafId, target_id: LeafId, is_in_front: bool) {
         let (source, mut key) = (self.leaves.remove(source_id), Vec::new());
-        let target = &mut self.leaves[target_id];
-        let start = if is_in_front { 0 } else { target.slots().len() };
+        let start = if is_in_front { 0 } else { self.leaves[target_id].slots().len() };
         for (position, old_slot) in (start..).zip(source.slots()) {
             let entry = source.entry(*old_slot);
             let value = entry.written().map(Packed::from);
-            let slot = target.insert(position, entry.key(&mut key), value);
-            if let Some(hash) = located_hash(entry, &self.hasher, &mut key) {
+            let slot = self.leaves[target_id].insert(position, entry.key(&mut key), value);
+            if let Some(hash) = self.located_hash(entry, &mut key) {
                 let old = Locator::new(hash, source_id, *old_slot);
                 self.locators.segment_mut(hash).replace(old, Locator::new(hash, target_id, slot));
             }
         }
     }
-}
-
-#[inline]
-fn is_scanned(key: &[u8]) -> bool {
-    key.first() == Some(&SCANNED_KEY_BYTE)
-}
-
-/// The hash of an entry's key, if the entry has a locator.
-fn located_hash(entry: Entry<'_>, hasher: &KeyHasher, buffer: &mut Vec<u8>) -> Option<u64> {
-    entry.value()?;
-    let key = entry.key(buffer);
-    (!is_scanned(key)).then(|| hasher.hash(key))
 }
 
 /// Turns a key into the smallest of the shortest separators between that key and a larger key. If the separator were closer to the larger

@@ -35,14 +35,16 @@ fn below(random: &mut Random, end: usize) -> usize {
     usize::try_from(random.next() % end as u64).unwrap()
 }
 
-/// All allocated bytes. A separator counts with twice its place in the tree, whose nodes are at least half full.
-fn allocated(index: &OrderedIndex) -> usize {
-    let place = 2 * size_of::<(Box<[u8]>, LeafId)>();
-    let leaf = |(key, id): (&[u8], LeafId)| place + key.len() + index.leaves[id].allocated();
-    let leaves: usize = index.separators.iter().map(|(key, id)| leaf((key, *id))).sum();
-    leaves
-        + 8 * index.leaves.all.capacity()
-        + index.locators.segments().iter().map(Locators::allocated).sum::<usize>()
+impl OrderedIndex {
+    /// All allocated bytes. A separator counts with twice its place in the tree, whose nodes are at least half full.
+    pub(crate) fn allocated(&self) -> usize {
+        let place = 2 * size_of::<(Box<[u8]>, LeafId)>();
+        let leaf = |(key, id): (&[u8], LeafId)| place + key.len() + self.leaves[id].allocated();
+        let leaves: usize = self.separators.iter().map(|(key, id)| leaf((key, *id))).sum();
+        leaves
+            + 8 * self.leaves.all.capacity()
+            + self.locators.segments().iter().map(Locators::allocated).sum::<usize>()
+    }
 }
 
 /// Checks the invariants, and that the index has exactly the content of the model.
@@ -54,7 +56,7 @@ fn check(index: &OrderedIndex, model: &Model) {
     let written = |entry: Entry<'_>| entry.written().map(|(at, value)| (at, value.to_vec()));
     let found = index.range(Bound::Unbounded).map(|entry| (key_of(entry), written(entry)));
     assert!(found.eq(model.clone()));
-    let located = model.iter().filter(|(key, value)| value.is_some() && !is_scanned(key));
+    let located = model.iter().filter(|(key, value)| value.is_some() && index.is_located(key));
     assert_eq!(index.locators.segments().iter().map(Segment::len).sum::<usize>(), located.count());
     for (key, value) in model {
         let hash = index.hasher.hash(key);
@@ -95,7 +97,8 @@ fn random_key(random: &mut Random, shapes: usize) -> Vec<u8> {
 #[test]
 fn the_index_agrees_with_an_ordered_map_while_it_grows_and_shrinks() {
     for seed in 0..12 {
-        let (mut index, mut model, mut random) = (index(), Model::new(), Random::new(seed));
+        let (mut model, mut random) = (Model::new(), Random::new(seed));
+        let mut index = OrderedIndex { has_locators: seed % 4 > 0, ..index() };
         let shapes = [4, 8, 16, 18][below(&mut random, 4)];
         let value_bytes = [1, 20, PACKED_VALUE_BYTES_MAX + 1][below(&mut random, 3)];
         for step in 0..6000 {
@@ -195,16 +198,16 @@ fn a_session_takes_few_bytes_also_after_overwrites_and_deletes() {
             put_session(index, &name(number), has_deadline.then_some(86_400_000 + 7 * time))
         };
         let mut stored: Vec<_> = (0..KEYS).map(|at| session(&mut index, at, at)).collect();
-        let loaded = allocated(&index) / stored.len();
+        let loaded = index.allocated() / stored.len();
         for (time, number) in (KEYS..).zip((0..KEYS).map(|at| at * 7919 % KEYS)) {
             let keys = &mut stored[usize::try_from(number).unwrap()];
             keys[1..].iter().for_each(|key| remove(&mut index, key));
             *keys = session(&mut index, number, time);
         }
-        let renewed = allocated(&index) / stored.len();
+        let renewed = index.allocated() / stored.len();
         let removed = stored.iter().enumerate().filter(|(at, _)| at % 10 > 0);
         removed.flat_map(|(_, keys)| keys).for_each(|key| remove(&mut index, key));
-        let left = allocated(&index) / (stored.len() / 10);
+        let left = index.allocated() / (stored.len() / 10);
         assert!(loaded.max(renewed).max(left / 2) <= bytes_max, "{loaded}, {renewed}, {left}");
     }
 }

@@ -21,7 +21,8 @@ use hashbrown::HashTable;
 use hashbrown::hash_table::Entry;
 
 use super::hash::KeyHasher;
-use super::record::Record;
+use super::leaf;
+use super::record::{Record, Sequence};
 
 /// Average number of records per segment. A segment that is about to be split may have twice as
 /// many. With a margin of four standard deviations, no segment needs more than 2,048 buckets, of
@@ -72,6 +73,21 @@ impl PointTable {
     #[inline]
     pub(crate) fn find_mut(&mut self, hash: u64, key: &[u8]) -> Option<&mut Record> {
         self.segment_mut(hash).find_mut(hash, |record| record.key() == key)
+    }
+
+    /// Returns the value of an entry in the index that belongs to this table, with the sequence number of its write.
+    #[inline]
+    pub(crate) fn resolve<'a>(
+        &'a self,
+        entry: leaf::Entry<'a>,
+        key: &[u8],
+        hasher: &KeyHasher,
+    ) -> (Sequence, &'a [u8]) {
+        entry.written().unwrap_or_else(|| {
+            let record = self.find(hasher.hash(key), key);
+            let record = record.expect("a key without a packed value has a record");
+            (record.sequence(), record.value())
+        })
     }
 
     /// Brings the records with these hashes into the processor's cache. There are at most [`WARMED_KEYS`] hashes.
@@ -244,7 +260,6 @@ impl Segment for HashTable<Record> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::records::Sequence;
 
     fn record(number: u32) -> Record {
         let key = number.to_be_bytes();

@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::{Progress, View};
 use crate::memory::content::Content;
-use crate::records::Sequence;
+use crate::records::{Entries, Entry, OrderedIndex, PointTable, Sequence};
 use crate::store::SnapshotId;
 use crate::stream::Encoder;
 
@@ -92,21 +92,39 @@ fn visit<B>(
     at: Sequence,
     mut visitor: impl FnMut(&[u8], &[u8]) -> ControlFlow<B>,
 ) -> ControlFlow<B> {
-    let (from, mut buffer) = (Bound::Included(start), Vec::new());
-    let mut superseded = content.history.range(from).peekable();
-    let mut live = content.index.range(from);
-    loop {
-        let entry = live.next();
-        let key = entry.map(|entry| entry.key(&mut buffer));
-        while let Some(old) = superseded.next_if(|old| key.is_none_or(|key| *old <= key)) {
-            if let Some(record) = content.history.visible(old, at) {
-                visitor(old, record.value())?;
-            }
+    let sources = content.history.layers_for(at).chain([(&content.index, &content.records)]);
+    let mut cursors: Vec<_> = sources.filter_map(|source| Cursor::new(source, start)).collect();
+    while let Some((position, first)) =
+        cursors.iter_mut().enumerate().min_by(|(_, one), (_, other)| one.key.cmp(&other.key))
+    {
+        let (written, value) = first.records.resolve(first.entry, &first.key, &content.hasher);
+        if written <= at {
+            visitor(&first.key, value)?;
         }
-        let Some((entry, key)) = entry.zip(key) else { return ControlFlow::Continue(()) };
-        let (sequence, value) = content.resolve(entry, key);
-        if sequence <= at {
-            visitor(key, value)?;
+        if let Some(next) = first.rest.next() {
+            next.key(&mut first.key);
+            first.entry = next;
+        } else {
+            cursors.swap_remove(position);
         }
+    }
+    ControlFlow::Continue(())
+}
+
+/// The next entry of the current values, or of a layer of the history.
+struct Cursor<'a> {
+    key: Vec<u8>,
+    entry: Entry<'a>,
+    rest: Entries<'a>,
+    records: &'a PointTable,
+}
+
+impl<'a> Cursor<'a> {
+    /// A cursor at the first key from `start` on, if there is such a key.
+    fn new((index, records): (&'a OrderedIndex, &'a PointTable), start: &[u8]) -> Option<Self> {
+        let (mut rest, mut key) = (index.range(Bound::Included(start)), Vec::new());
+        let entry = rest.next()?;
+        entry.key(&mut key);
+        Some(Self { key, entry, rest, records })
     }
 }

@@ -1,0 +1,68 @@
+//! Short values stay packed wherever the engine holds many of them.
+
+use ringfort_types::random::Random;
+
+use super::*;
+use crate::store::SCANNED_KEY_BYTE;
+
+const GROUP: GroupId = GroupId(1);
+const SESSIONS: u64 = 4000;
+
+/// The stored keys of a Redis key and of its deadline. The order of the deadlines is unrelated to that of the names.
+fn session(prefix: &str, number: u64) -> [Bytes; 2] {
+    let name = format!("\0\0\0\0{{redis0}}/{prefix}{:016x}", Random::new(number).next());
+    let deadline = [&[SCANNED_KEY_BYTE][..], &(7 * number).to_be_bytes(), name.as_bytes()].concat();
+    [[&[1], name.as_bytes()].concat().into(), deadline.into()]
+}
+
+fn write(engine: &mut MemoryEngine, operations: impl IntoIterator<Item = WriteOperation>) {
+    engine.write(GROUP, &WriteBatch::new(operations, Applied::default())).unwrap();
+}
+
+fn put(key: Bytes, len: usize) -> WriteOperation {
+    WriteOperation::Put { key, head: vec![7; len].into(), body: Bytes::new() }
+}
+
+fn with_sessions(prefix: &str) -> MemoryEngine {
+    let mut engine = engine();
+    engine.create(GROUP).unwrap();
+    let sessions = (0..SESSIONS).map(|number| session(prefix, number));
+    write(&mut engine, sessions.flat_map(|[key, deadline]| [put(key, 33), put(deadline, 8)]));
+    engine
+}
+
+fn read(engine: &mut MemoryEngine, snapshot: SnapshotId) -> Vec<Bytes> {
+    std::iter::from_fn(|| engine.read_snapshot(snapshot, 10_000).unwrap()).collect()
+}
+
+/// The allocated bytes of the current and the superseded values.
+fn allocated(engine: &MemoryEngine) -> usize {
+    let content = &engine.stores.get(GROUP).unwrap().content;
+    let layers = content.history.layers_for(crate::records::Sequence::default());
+    content.index.allocated() + layers.map(|(index, _)| index.allocated()).sum::<usize>()
+}
+
+#[test]
+fn deletes_during_snapshots_take_little_further_memory() {
+    for prefix in [String::new(), "p".repeat(90)] {
+        let mut engine = with_sessions(&prefix);
+        let [reference, slow, other, flush] = [(); 4].map(|()| engine.snapshot(GROUP).unwrap().0);
+        let (expected, before) = (read(&mut engine, reference), allocated(&engine));
+        for number in 0..SESSIONS {
+            write(&mut engine, session(&prefix, number).map(|key| WriteOperation::Delete { key }));
+            if number == SESSIONS / 2 {
+                engine.release_snapshot(flush);
+            }
+            if number % 100 == 99 {
+                let now = allocated(&engine);
+                assert!(now <= before + before / 5, "{now} of {before} bytes at key {number}");
+            }
+        }
+        assert_eq!(engine.stats().records_superseded, 2 * SESSIONS);
+        assert!(read(&mut engine, other) == expected);
+        engine.release_snapshot(other);
+        assert!(read(&mut engine, slow) == expected);
+        engine.release_snapshot(slow);
+        assert_eq!(engine.stats().records_superseded, 0);
+    }
+}

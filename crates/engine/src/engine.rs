@@ -192,17 +192,12 @@ pub trait StorageEngine: Send {
         stream: &mut dyn Iterator<Item = Bytes>,
     ) -> Result<Result<Applied, StreamError>, EngineError>;
 
-    /// Takes the next part of a snapshot that is being received. The store keeps its old content. Only
-    /// for engines that may be larger than the memory, for which [`StorageEngine::blocks`] is true:
-    /// others get the complete stream.
-    fn stage(&mut self, group: GroupId, _part: Bytes, _is_first: bool) {
-        unreachable!("group {group}: the engine takes complete streams")
-    }
+    /// Takes the next part of a snapshot that is being received, and stores its records in the engine's own form. The store keeps its old
+    /// content. [`StorageEngine::install_staged`] reports a damaged part.
+    fn stage(&mut self, group: GroupId, part: Bytes, is_first: bool);
 
     /// Whether the next part can be taken.
-    fn staging(&self, _group: GroupId) -> Staging {
-        Staging::Failed
-    }
+    fn staging(&self, group: GroupId) -> Staging;
 
     /// Like [`StorageEngine::install`] for the parts that were staged.
     ///
@@ -211,12 +206,10 @@ pub trait StorageEngine: Send {
     fn install_staged(
         &mut self,
         group: GroupId,
-    ) -> Result<Result<Applied, StreamError>, EngineError> {
-        self.install(group, &mut std::iter::empty())
-    }
+    ) -> Result<Result<Applied, StreamError>, EngineError>;
 
     /// Forgets the parts of a snapshot that is no longer needed.
-    fn discard_staged(&mut self, _group: GroupId) {}
+    fn discard_staged(&mut self, group: GroupId);
 
     /// Starts to write the current store to disk as a new generation. Writes to the store can
     /// continue. [`StorageEngine::poll_flushed`] reports the result. Each store has at most one

@@ -37,6 +37,7 @@ use ringfort_types::{Applied, GroupId};
 use self::content::Content;
 use self::files::SnapshotFile;
 use self::flush::Flushes;
+use self::load::Incoming;
 use self::stores::Stores;
 
 use crate::batch::WriteBatch;
@@ -44,8 +45,8 @@ use crate::engine::{EngineStats, StorageEngine};
 use crate::heads::ValueHead;
 use crate::records::{KeyHasher, OrderedIndex};
 use crate::store::{
-    CompletedFlush, EngineError, Generation, Range, Retention, ScanControl, SnapshotId, StoreSize,
-    StreamError,
+    CompletedFlush, EngineError, Generation, Range, Retention, ScanControl, SnapshotId, Staging,
+    StoreSize, StreamError,
 };
 use crate::value::Value;
 
@@ -63,6 +64,8 @@ pub struct MemoryEngine {
     flushes: Flushes,
     /// Files of groups that are not served, found at start.
     kept: BTreeMap<GroupId, BTreeSet<Generation>>,
+    /// The snapshots that are being received.
+    staged: BTreeMap<GroupId, Incoming>,
     scratch: Vec<u8>,
 }
 
@@ -74,6 +77,7 @@ impl MemoryEngine {
             stores: Stores::new(KeyHasher::new(options.hash_seed)),
             flushes: Flushes::default(),
             kept: BTreeMap::new(),
+            staged: BTreeMap::new(),
             scratch: Vec::new(),
         }
     }
@@ -144,6 +148,7 @@ impl StorageEngine for MemoryEngine {
 
     fn drop_store(&mut self, group: GroupId) {
         self.flushes.cancel(group);
+        self.discard_staged(group);
         let mut generations = self.kept.remove(&group).unwrap_or_default();
         if let Some(store) = self.stores.remove(group) {
             generations.extend(store.files);
@@ -227,8 +232,30 @@ impl StorageEngine for MemoryEngine {
         group: GroupId,
         stream: &mut dyn Iterator<Item = Bytes>,
     ) -> Result<Result<Applied, StreamError>, EngineError> {
+        self.discard_staged(group);
+        stream.for_each(|part| self.stage(group, part, false));
+        self.install_staged(group)
+    }
+
+    fn stage(&mut self, group: GroupId, part: Bytes, is_first: bool) {
+        if is_first {
+            self.discard_staged(group);
+        }
+        let begin = || Incoming::new(group, self.stores.hasher());
+        self.staged.entry(group).or_insert_with(begin).push(&part);
+    }
+
+    fn staging(&self, group: GroupId) -> Staging {
+        if self.staged.contains_key(&group) { Staging::Ready } else { Staging::Failed }
+    }
+
+    fn install_staged(
+        &mut self,
+        group: GroupId,
+    ) -> Result<Result<Applied, StreamError>, EngineError> {
+        let incoming = self.staged.remove(&group);
         self.stores.get(group)?;
-        match load::from_stream(group, self.stores.hasher(), stream) {
+        match incoming.unwrap_or_else(|| Incoming::new(group, self.stores.hasher())).finish() {
             Ok(content) => {
                 let applied = content.applied;
                 self.stores.replace(content)?;
@@ -236,6 +263,10 @@ impl StorageEngine for MemoryEngine {
             }
             Err(error) => Ok(Err(error)),
         }
+    }
+
+    fn discard_staged(&mut self, group: GroupId) {
+        self.staged.remove(&group);
     }
 
     fn flush(&mut self, group: GroupId, generation: Generation) -> Result<(), EngineError> {

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use ringfort_log::{Base, GroupWrite};
 use ringfort_raft::{
     Configuration, DataLoss, Guards, Message, PersistId, ProposeError, Role, Settings, SnapshotMeta,
@@ -143,7 +142,7 @@ pub struct ChunkRequest {
     pub is_continuation: bool,
 }
 
-/// A complete snapshot to install. Its data must replace the content of the store durably, see
+/// A complete snapshot that the engine has staged. Its data must replace the content of the store durably, see
 /// [`Replica::handle_store_replaced`](crate::Replica::handle_store_replaced),
 /// [`Replica::handle_installed`](crate::Replica::handle_installed) and
 /// [`Replica::handle_install_failed`](crate::Replica::handle_install_failed).
@@ -152,8 +151,6 @@ pub struct Install {
     pub group: GroupId,
     /// Position and configuration of the snapshot.
     pub snapshot: SnapshotMeta,
-    /// The engine's snapshot stream in parts. `None`: the engine has staged it.
-    pub stream: Option<Vec<Bytes>>,
 }
 
 #[derive(Clone, Debug)]

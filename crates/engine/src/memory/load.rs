@@ -43,19 +43,28 @@ impl Sink for Loader {
     }
 }
 
-/// Loads the content of a complete stream.
-pub(super) fn from_stream(
-    group: GroupId,
-    hasher: Arc<KeyHasher>,
-    stream: &mut dyn Iterator<Item = Bytes>,
-) -> Result<Content, StreamError> {
-    let mut loader = Loader::new(group, hasher);
-    let mut decoder = Decoder::new();
-    for part in stream {
-        decoder.push(&part, &mut loader)?;
+/// A stream that is loaded while it arrives. Its parts are not kept, because they can be several times as large as the packed content.
+pub(super) struct Incoming(Result<(Decoder, Loader), StreamError>);
+
+impl Incoming {
+    pub(super) fn new(group: GroupId, hasher: Arc<KeyHasher>) -> Self {
+        Self(Ok((Decoder::new(), Loader::new(group, hasher))))
     }
-    let header = decoder.finish()?;
-    Ok(loader.builder.finish(header.applied))
+
+    /// Loads the next part. Damage frees the content at once, and [`Self::finish`] reports it.
+    pub(super) fn push(&mut self, part: &[u8]) {
+        if let Ok((decoder, loader)) = &mut self.0
+            && let Err(fault) = decoder.push(part, loader)
+        {
+            self.0 = Err(fault.into());
+        }
+    }
+
+    /// Returns the content if the stream is complete and valid.
+    pub(super) fn finish(self) -> Result<Content, StreamError> {
+        let (decoder, loader) = self.0?;
+        Ok(loader.builder.finish(decoder.finish()?.applied))
+    }
 }
 
 /// Loads the content of a generation's file.

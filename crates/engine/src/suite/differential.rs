@@ -180,10 +180,7 @@ impl Run {
         let present: Vec<_> =
             std::iter::from_fn(|| engine.read_snapshot(now, 100_000).unwrap()).collect();
         self.engine.release_snapshot(now);
-        let taken = match self.engine.blocks() {
-            true => self.stage(harness, group, parts),
-            false => self.engine.install(group, &mut parts.into_iter()).unwrap(),
-        };
+        let taken = self.stage(harness, group, parts);
         assert_eq!(taken, Ok(then.applied));
         then.check(&*self.engine, group);
         let back = self.engine.install(group, &mut present.into_iter()).unwrap();

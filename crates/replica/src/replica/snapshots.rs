@@ -1,5 +1,5 @@
 //! Snapshots between replicas: the sender reads them from the engine in chunks, and the receiver
-//! collects all chunks.
+//! passes each chunk to its engine at once.
 //!
 //! The engine returns the stream of a snapshot only once, from start to end. The last chunk is kept
 //! until it is acknowledged, so that it can be sent again. If a peer requests any other part, it
@@ -92,8 +92,6 @@ struct ChunkRead {
 #[derive(Debug)]
 struct IncomingSnapshot {
     id: SnapshotId,
-    /// The parts received so far. Empty if the engine stages the parts itself.
-    parts: Vec<Bytes>,
     bytes: u64,
     /// The engine is staging the last part.
     waits: bool,
@@ -123,7 +121,7 @@ impl Snapshots {
             SnapshotEffect::Stage { snapshot, offset, data } => {
                 self.stage(engine, raft, &snapshot, offset, data);
             }
-            SnapshotEffect::Install { snapshot } => self.install(engine, raft, snapshot, out),
+            SnapshotEffect::Install { snapshot } => self.install(raft, snapshot, out),
             SnapshotEffect::Discard => {
                 self.incoming = None;
                 engine.discard_staged(self.group);
@@ -253,21 +251,15 @@ impl Snapshots {
     ) {
         let id = snapshot.id;
         if offset == 0 {
-            let (parts, waits) = (Vec::new(), false);
-            self.incoming = Some(IncomingSnapshot { id, parts, bytes: 0, waits });
+            self.incoming = Some(IncomingSnapshot { id, bytes: 0, waits: false });
         }
         let incoming = self.incoming.as_mut();
         match incoming.filter(|incoming| incoming.id == id && incoming.bytes == offset) {
             Some(incoming) => {
                 incoming.bytes += data.len() as u64;
-                if engine.blocks() {
-                    engine.stage(self.group, data, offset == 0);
-                    incoming.waits = true;
-                    self.continue_staging(engine, raft);
-                } else {
-                    incoming.parts.push(data);
-                    raft.handle_staged(id);
-                }
+                engine.stage(self.group, data, offset == 0);
+                incoming.waits = true;
+                self.continue_staging(engine, raft);
             }
             None => raft.handle_staging_failed(id),
         }
@@ -292,18 +284,9 @@ impl Snapshots {
         }
     }
 
-    fn install(
-        &mut self,
-        engine: &dyn StorageEngine,
-        raft: &mut Group,
-        snapshot: SnapshotMeta,
-        out: &mut Output,
-    ) {
+    fn install(&mut self, raft: &mut Group, snapshot: SnapshotMeta, out: &mut Output) {
         match self.incoming.take().filter(|incoming| incoming.id == snapshot.id) {
-            Some(incoming) => {
-                let stream = (!engine.blocks()).then_some(incoming.parts);
-                out.installs.push(Install { group: self.group, snapshot, stream });
-            }
+            Some(_) => out.installs.push(Install { group: self.group, snapshot }),
             None => raft.handle_staging_failed(snapshot.id),
         }
     }

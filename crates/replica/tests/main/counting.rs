@@ -6,8 +6,8 @@ use bytes::Bytes;
 use ringfort_disk::{Disk, DiskCompletion, DiskError, DiskRequest, FileName};
 use ringfort_engine::{
     BodyPatch, CompletedFlush, EngineError, EngineStats, Generation, MemoryEngine, Range,
-    Retention, ScanControl, SnapshotId, StorageEngine, StoreSize, StreamError, Value, WriteBatch,
-    WriteOperation,
+    Retention, ScanControl, SnapshotId, Staging, StorageEngine, StoreSize, StreamError, Value,
+    WriteBatch, WriteOperation,
 };
 use ringfort_types::{Applied, GroupId};
 
@@ -154,6 +154,25 @@ impl StorageEngine for Counting {
         stream: &mut dyn Iterator<Item = Bytes>,
     ) -> Result<Result<Applied, StreamError>, EngineError> {
         self.inner.install(group, stream)
+    }
+
+    fn stage(&mut self, group: GroupId, part: Bytes, is_first: bool) {
+        self.inner.stage(group, part, is_first);
+    }
+
+    fn staging(&self, group: GroupId) -> Staging {
+        self.inner.staging(group)
+    }
+
+    fn install_staged(
+        &mut self,
+        group: GroupId,
+    ) -> Result<Result<Applied, StreamError>, EngineError> {
+        self.inner.install_staged(group)
+    }
+
+    fn discard_staged(&mut self, group: GroupId) {
+        self.inner.discard_staged(group);
     }
 
     fn flush(&mut self, group: GroupId, generation: Generation) -> Result<(), EngineError> {

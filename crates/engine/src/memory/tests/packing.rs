@@ -66,3 +66,36 @@ fn deletes_during_snapshots_take_little_further_memory() {
         assert_eq!(engine.stats().records_superseded, 0);
     }
 }
+
+#[test]
+fn a_snapshot_is_packed_while_it_arrives() {
+    let mut source = with_sessions(&"p".repeat(90));
+    let (snapshot, _) = source.snapshot(GROUP).unwrap();
+    let parts = read(&mut source, snapshot);
+    let mut target = engine();
+    target.create(GROUP).unwrap();
+    let stage = |target: &mut MemoryEngine, parts: &[Bytes]| {
+        for (number, part) in parts.iter().enumerate() {
+            let part = Bytes::copy_from_slice(part);
+            target.stage(GROUP, part.clone(), number == 0);
+            assert!(part.is_unique(), "the engine does not keep the part");
+            assert_eq!(target.staging(GROUP), Staging::Ready);
+        }
+    };
+    stage(&mut target, &parts[..3]);
+    target.discard_staged(GROUP);
+    assert_eq!(target.staging(GROUP), Staging::Failed);
+    for refused in [&[], &parts[..3], &parts[1..]] {
+        stage(&mut target, refused);
+        assert!(target.install_staged(GROUP).unwrap().is_err());
+        assert_eq!(target.size(GROUP).unwrap().keys, 0);
+    }
+    stage(&mut target, &parts[..3]);
+    stage(&mut target, &parts);
+    target.install_staged(GROUP).unwrap().unwrap();
+    assert_eq!(target.size(GROUP).unwrap(), source.size(GROUP).unwrap());
+    assert!(allocated(&target) <= allocated(&source));
+    stage(&mut target, &parts[..3]);
+    target.drop_store(GROUP);
+    assert_eq!(target.staging(GROUP), Staging::Failed);
+}

@@ -27,10 +27,10 @@ use crate::worker::Stores;
 use crate::worker::maintenance::flush::Record;
 
 impl Stores<'_> {
-    /// Loads complete snapshots into their stores.
+    /// Replaces the content of stores with the snapshots that the engine has staged.
     pub(in crate::worker) fn begin_installs(&mut self, installs: Vec<Install>) {
-        for Install { group, snapshot, stream } in installs {
-            if let Err(error) = self.begin_install(group, snapshot, stream) {
+        for Install { group, snapshot } in installs {
+            if let Err(error) = self.begin_install(group, snapshot) {
                 self.close(group, &error);
             }
         }
@@ -40,15 +40,10 @@ impl Stores<'_> {
         &mut self,
         group: GroupId,
         snapshot: SnapshotMeta,
-        stream: Option<Vec<bytes::Bytes>>,
     ) -> Result<(), MachineError> {
         // The group may have been closed in this turn.
         let Ok((open, engine)) = self.replicas.with_engine(group) else { return Ok(()) };
-        let installed = match stream {
-            Some(stream) => engine.install(group, &mut stream.into_iter())?,
-            None => engine.install_staged(group)?,
-        };
-        if let Err(refused) = installed {
+        if let Err(refused) = engine.install_staged(group)? {
             self.stats.snapshots_refused += 1;
             self.messages
                 .push_back(format!("group {group}: {refused}; the snapshot is requested again"));

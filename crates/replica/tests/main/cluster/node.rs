@@ -137,10 +137,9 @@ impl Node {
     }
 
     fn begin_install(&mut self, install: Install) {
-        let Install { snapshot, stream, .. } = install;
+        let Install { snapshot, .. } = install;
         let replica = self.replica.as_mut().unwrap();
-        let mut stream = stream.unwrap().into_iter();
-        let applied = self.engine.install(GROUP, &mut stream).unwrap().unwrap();
+        let applied = self.engine.install_staged(GROUP).unwrap().unwrap();
         assert_eq!(applied, snapshot.position.into());
         replica.handle_store_replaced(&self.engine, &snapshot).unwrap();
         assert!(self.installing.replace(snapshot).is_none());

@@ -15,6 +15,8 @@ use std::fmt;
 
 use ringfort_proto::peer;
 
+use crate::control::GroupProgress;
+
 /// The spare room, as a fraction of the reserve.
 const SPARE_SHARE: u64 = 4;
 /// Moves are stopped when less than this fraction of the spare room is left.
@@ -107,12 +109,15 @@ impl NodeRoom {
         self.disk.free < self.disk.spare
     }
 
-    /// What is missing for a replica of `bytes`, beside others that were `promised` room. On disk it counts twice, because a store is
+    /// What is missing for a replica of a group, beside others that were `promised` room. On disk it counts twice, because a store is
     /// written again while its old files exist.
-    pub(crate) fn lack(&self, bytes: u64, promised: u64) -> Option<Lack> {
+    pub(crate) fn lack(&self, group: &GroupProgress, promised: u64) -> Option<Lack> {
         self.supplies().into_iter().find_map(|(resource, supply)| {
-            let copies = if resource == Resource::Disk { 2 } else { 1 };
-            let needed = bytes.saturating_mul(copies).saturating_add(promised);
+            let needed = match resource {
+                Resource::Memory => group.room_bytes,
+                Resource::Disk => group.disk_bytes().saturating_mul(2),
+            };
+            let needed = needed.saturating_add(promised);
             let missing = needed.saturating_add(supply.spare).saturating_sub(supply.free);
             (missing > 0).then_some(Lack { resource, bytes: Some(missing) })
         })
@@ -189,8 +194,12 @@ mod tests {
         NodeRoom::new(if holds_data { memory } else { Supply::UNLIMITED }, disk)
     }
 
+    fn group(bytes: u64, room_bytes: u64) -> GroupProgress {
+        GroupProgress { bytes, room_bytes, ..GroupProgress::default() }
+    }
+
     fn lack(room: NodeRoom, mib: u64, promised: u64) -> Option<(Resource, u64)> {
-        let lack = room.lack(mib * MIB, promised * MIB)?;
+        let lack = room.lack(&group(0, mib * MIB), promised * MIB)?;
         Some((lack.resource, lack.bytes? / MIB))
     }
 
@@ -202,7 +211,14 @@ mod tests {
         assert_eq!(lack(room(256, 520, false), 100, 0), None, "the engine is on disk");
         assert_eq!(lack(room(256, 520, false), 101, 0), Some((Resource::Disk, 2)));
         assert_eq!(lack(room(0, 520, true).without_disk(), 0, 0), Some((Resource::Disk, 64)));
-        assert_eq!(NodeRoom::UNLIMITED.lack(u64::MAX, u64::MAX), None);
+        assert_eq!(NodeRoom::UNLIMITED.lack(&group(0, u64::MAX), u64::MAX), None);
+    }
+
+    #[test]
+    fn packed_keys_need_their_full_size_only_on_disk() {
+        let lack = |room: NodeRoom| Some(room.lack(&group(250 * MIB, 100 * MIB), 0)?.resource);
+        assert_eq!(lack(room(116, 10_000, true)), None);
+        assert_eq!(lack(room(116, 520, true)), Some(Resource::Disk));
     }
 
     #[test]

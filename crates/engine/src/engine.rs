@@ -10,8 +10,8 @@ use crate::batch::WriteBatch;
 use crate::heads::{Scanned, ValueHead};
 use crate::job::{Job, JobDone};
 use crate::store::{
-    CompletedFlush, EngineError, Generation, Range, Retention, ScanControl, SnapshotId, Staging,
-    StoreSize, StreamError,
+    CompletedFlush, EngineError, Footprint, Generation, Range, Retention, ScanControl, SnapshotId,
+    Staging, StoreSize, StreamError,
 };
 use crate::tables::{Backlog, TableError, TableStats};
 use crate::value::Value;
@@ -144,6 +144,11 @@ pub trait StorageEngine: Send {
     /// # Errors
     /// [`EngineError::NoStore`].
     fn size(&self, group: GroupId) -> Result<StoreSize, EngineError>;
+
+    /// The memory that a store takes. `None`: the group has no store, or this engine packs no values.
+    fn footprint(&self, _group: GroupId) -> Option<Footprint> {
+        None
+    }
 
     /// About how much a flush of the store would write, in bytes.
     fn flush_bytes(&self, group: GroupId) -> u64 {

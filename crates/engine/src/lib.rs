@@ -51,9 +51,9 @@ pub use heads::{HEAD_BYTES, Scanned, ValueHead};
 pub use job::{Job, JobDone, JobId, JobLane};
 pub use memory::{MemoryEngine, MemoryOptions};
 pub use store::{
-    CompletedFlush, EngineError, Generation, PATCHED_BYTES_MIN, Range, Retention, SCANNED_KEY_BYTE,
-    STORED_KEY_BYTES_MAX, STORED_VALUE_BYTES_MAX, ScanControl, SnapshotId, Staging, StoreSize,
-    StreamError,
+    CompletedFlush, EngineError, Footprint, Generation, PATCHED_BYTES_MIN, Range, Retention,
+    SCANNED_KEY_BYTE, STORED_KEY_BYTES_MAX, STORED_VALUE_BYTES_MAX, ScanControl, SnapshotId,
+    Staging, StoreSize, StreamError,
 };
 pub use table_engine::{TableEngine, TableGuard, TableOptions};
 pub use tables::{

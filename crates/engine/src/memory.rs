@@ -45,8 +45,8 @@ use crate::engine::{EngineStats, StorageEngine};
 use crate::heads::ValueHead;
 use crate::records::{KeyHasher, OrderedIndex};
 use crate::store::{
-    CompletedFlush, EngineError, Generation, Range, Retention, ScanControl, SnapshotId, Staging,
-    StoreSize, StreamError,
+    CompletedFlush, EngineError, Footprint, Generation, Range, Retention, ScanControl, SnapshotId,
+    Staging, StoreSize, StreamError,
 };
 use crate::value::Value;
 
@@ -209,6 +209,10 @@ impl StorageEngine for MemoryEngine {
 
     fn size(&self, group: GroupId) -> Result<StoreSize, EngineError> {
         Ok(self.stores.get(group)?.content.size)
+    }
+
+    fn footprint(&self, group: GroupId) -> Option<Footprint> {
+        Some(self.stores.get(group).ok()?.content.footprint())
     }
 
     fn snapshot(&mut self, group: GroupId) -> Result<(SnapshotId, Applied), EngineError> {

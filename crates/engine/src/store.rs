@@ -92,6 +92,24 @@ pub struct StoreSize {
     pub bytes: u64,
 }
 
+/// The memory of a store whose short values are packed. It can be far less than the store's [size](StoreSize), because neighbouring keys
+/// share their common bytes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Footprint {
+    /// About how many bytes the keys and values take, without the overhead of records. Values that only snapshots need are not included.
+    pub bytes: u64,
+    /// The number of values that are too long to be packed. Each of them has a record of its own.
+    pub records: u64,
+}
+
+impl Footprint {
+    /// All bytes, if each record has this overhead.
+    #[must_use]
+    pub fn with_overhead(self, record_bytes: u64) -> u64 {
+        self.bytes + self.records * record_bytes
+    }
+}
+
 /// A successful flush. The generation is durable and may be recorded in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CompletedFlush {

@@ -60,7 +60,9 @@ pub enum EvictionState {
 pub struct EvictionSurvey {
     /// Bytes of keys and values, with an overhead for each key. Unlike the size of stores, it falls as soon as a key is removed.
     pub data: u64,
-    /// The part of that in shards that have keys with a deadline. No more than this can be evicted.
+    /// The bytes by which `data` overstates the memory, because the engine packs short values.
+    pub saved: u64,
+    /// The part of `data`, without `saved`, in shards that have keys with a deadline. No more than this can be evicted.
     pub evictable: u64,
     /// Bytes of the pages of removed Redis collections. They are not in `data`, and show as free space when the sweeper has deleted them.
     pub unswept: u64,
@@ -74,10 +76,16 @@ impl EvictionSurvey {
     /// Adds the survey of another worker.
     pub fn add(&mut self, other: Self) {
         self.data += other.data;
+        self.saved += other.saved;
         self.evictable += other.evictable;
         self.unswept += other.unswept;
         self.wanted = self.wanted.max(other.wanted);
         self.is_writing |= other.is_writing;
+    }
+
+    /// The size of the data in memory. Files spell out every key, so `data` is the measure for the disk.
+    fn packed(&self) -> u64 {
+        self.data.saturating_sub(self.saved)
     }
 }
 
@@ -100,7 +108,13 @@ impl Room {
             return Self { free: u64::MAX, margin: 0, put_max: u64::MAX };
         }
         let free = memory.share().growth_max.saturating_mul(memory.workers);
-        Self::new(free, survey.data, memory.reserve() / MEMORY_MARGIN_SHARE, memory.workers, survey)
+        Self::new(
+            free,
+            survey.packed(),
+            memory.reserve() / MEMORY_MARGIN_SHARE,
+            memory.workers,
+            survey,
+        )
     }
 
     /// The room on a disk with stores of this size.
@@ -205,15 +219,17 @@ impl Evictor {
         state: EvictionState,
     ) -> u64 {
         if state == EvictionState::NoKeys {
-            self.permanent = Some((survey.data, now));
+            self.permanent = Some((survey.packed(), now));
         }
         self.permanent.take_if(|(_, at)| now.since(*at) >= PERMANENT_FOR);
         let Some((permanent, _)) = &mut self.permanent else { return survey.evictable };
-        *permanent = survey.data.min(*permanent);
-        survey.evictable.min(survey.data - *permanent)
+        *permanent = survey.packed().min(*permanent);
+        survey.evictable.min(survey.packed() - *permanent)
     }
 
     /// Returns how many bytes of data have to be evicted now. Those that were chosen before and still exist are included.
+    ///
+    /// Packed keys free less memory than their [size](Candidate::bytes). Only what they have freed is credited, so later passes evict the rest.
     pub(crate) fn need(
         &mut self,
         now: Monotonic,
@@ -221,8 +237,8 @@ impl Evictor {
         memory: Room,
         disk: Room,
     ) -> u64 {
-        let of_memory = self.memory.need(now, survey, memory, SHOWS_AFTER);
-        of_memory.max(self.disk.need(now, survey, disk, shows_after(survey)))
+        let of_memory = self.memory.need(now, survey, survey.packed(), memory, SHOWS_AFTER);
+        of_memory.max(self.disk.need(now, survey, survey.data, disk, shows_after(survey)))
     }
 
     /// Chooses the keys that expire first, up to `need` bytes, from the candidates of all workers.
@@ -275,6 +291,7 @@ impl Credit {
         &mut self,
         now: Monotonic,
         survey: &EvictionSurvey,
+        data: u64,
         room: Room,
         shows_after: Duration,
     ) -> u64 {
@@ -283,10 +300,10 @@ impl Credit {
             if survey.unswept >= room.margin.max(1) { SHOWS_AFTER_MAX } else { shows_after };
         let is_blocked = survey.wanted > 0 && room.free < room.margin / 2;
         if !room.is_short() || (is_blocked && now.since(self.since) >= shows_after) {
-            (self.peak, self.since) = (survey.data, now);
+            (self.peak, self.since) = (data, now);
         }
-        self.peak = self.peak.max(survey.data);
-        room.margin.saturating_sub(room.free).saturating_sub(self.peak - survey.data)
+        self.peak = self.peak.max(data);
+        room.margin.saturating_sub(room.free).saturating_sub(self.peak - data)
     }
 }
 
@@ -353,6 +370,18 @@ mod tests {
         assert_eq!(need(600, 1000, 70), 0, "the allocator keeps the memory");
         assert_eq!(need(601, 1010, 70), 10, "new keys reuse it, and replace as many");
         assert_eq!(need(602, 930, 0), 0, "no put waits");
+    }
+
+    #[test]
+    fn packed_keys_are_credited_with_the_memory_that_they_free() {
+        for (memory, disk, left) in [(room(0), AMPLE, 60), (AMPLE, room(0), 0)] {
+            let mut evictor = Evictor::default();
+            let mut need = |data, saved| {
+                evictor.need(at(0), &EvictionSurvey { saved, ..survey(data, 0) }, memory, disk)
+            };
+            assert_eq!(need(1000, 600), 100);
+            assert_eq!(need(900, 540), left);
+        }
     }
 
     #[test]

@@ -56,11 +56,18 @@ pub struct LeaderState {
 pub struct GroupProgress {
     /// The size of the group's data.
     pub bytes: u64,
-    /// About how much room another replica needs.
+    /// About how much room another replica needs. It is less than `bytes` if packed keys share long prefixes in memory.
     pub room_bytes: u64,
     pub learners: Vec<LearnerProgress>,
     /// The leader's node and its reason, if the snapshot of a learner has begun again because the leader gave up its spill.
     pub lost_spill: Option<(NodeNumber, SpillObstacle)>,
+}
+
+impl GroupProgress {
+    /// About how large the files of another replica are. They spell out every key.
+    pub(crate) fn disk_bytes(&self) -> u64 {
+        self.room_bytes.max(self.bytes)
+    }
 }
 
 /// How far a learner is.
@@ -138,7 +145,8 @@ impl TryFrom<pb::GroupReport> for GroupReport {
             let node = report.spill_node.try_into().map_err(|_| wrong("report.spill_node"))?;
             let lost_spill =
                 SpillObstacle::of(report.spill_obstacle()).map(|it| (NodeNumber(node), it));
-            let (bytes, room_bytes) = (report.bytes, report.room_bytes.max(report.bytes));
+            let bytes = report.bytes;
+            let room_bytes = if report.room_bytes == 0 { bytes } else { report.room_bytes };
             let progress =
                 GroupProgress { bytes, room_bytes, learners: learners.collect(), lost_spill };
             Ok(LeaderState { term: Term(report.term), configuration, progress })

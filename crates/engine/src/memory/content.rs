@@ -26,7 +26,7 @@ use crate::records::{
     Entry, KeyHasher, OrderedIndex, PACKED_VALUE_BYTES_MAX, Packed, PointTable, Record, Sequence,
     Spot, WARMED_KEYS,
 };
-use crate::store::{Range, ScanControl, SnapshotId, StoreSize};
+use crate::store::{Footprint, Range, ScanControl, SnapshotId, StoreSize};
 use crate::stream::StreamHeader;
 use crate::value::{RecordValue, Value};
 
@@ -42,6 +42,8 @@ pub(super) struct Content {
     /// The sequence number of new writes. It is higher than that of every view.
     sequence: Sequence,
     pub(super) records: PointTable,
+    /// The bytes of the keys and values in `records`.
+    record_bytes: u64,
     pub(super) index: OrderedIndex,
     pub(super) history: History,
     pub(super) views: BTreeMap<SnapshotId, View>,
@@ -59,6 +61,7 @@ impl Content {
             size: StoreSize::default(),
             sequence: Sequence::default(),
             records: PointTable::new(),
+            record_bytes: 0,
             views: BTreeMap::new(),
         }
     }
@@ -71,6 +74,12 @@ impl Content {
             Some(value) => Some(Value::Borrowed(value)),
             None => self.records.find(hash, key).map(|record| Value::Record(RecordValue(record))),
         }
+    }
+
+    /// See [`StorageEngine::footprint`](crate::StorageEngine::footprint).
+    pub(super) fn footprint(&self) -> Footprint {
+        let bytes = self.index.footprint() as u64 + self.record_bytes;
+        Footprint { bytes, records: self.records.len() as u64 }
     }
 
     /// See [`StorageEngine::warm`](crate::StorageEngine::warm).
@@ -152,6 +161,7 @@ impl Content {
         let is_patched = keeper(&self.views, key, record.sequence()).is_none()
             && record.patch(self.sequence, patch);
         self.size.bytes = self.size.bytes - old_len + record.value().len() as u64;
+        self.record_bytes = self.record_bytes - old_len + record.value().len() as u64;
         is_patched
     }
 
@@ -159,6 +169,7 @@ impl Content {
     fn put(&mut self, record: Record) {
         let key = record.key();
         self.count(record.joined().len());
+        self.record_bytes += record.joined().len() as u64;
         if let Some(current) = self.records.find_mut(self.hasher.hash(key), key) {
             let old = std::mem::replace(current, record);
             return self.supersede(old);
@@ -192,6 +203,7 @@ impl Content {
     /// Keeps a replaced or deleted record if a snapshot still needs it.
     fn supersede(&mut self, old: Record) {
         self.uncount(old.joined().len());
+        self.record_bytes -= old.joined().len() as u64;
         if let Some(view) = keeper(&self.views, old.key(), old.sequence()) {
             self.history.keep_record(view, old);
         }
@@ -264,10 +276,11 @@ impl ContentBuilder {
 
     /// Appends a record whose key is larger than all earlier keys.
     pub(super) fn push(&mut self, key_len: usize, joined: &[u8]) {
-        let Content { index, hasher, sequence, .. } = &mut self.content;
+        let Content { index, hasher, sequence, record_bytes, .. } = &mut self.content;
         let (key, value) = joined.split_at(key_len);
         let packed = (value.len() <= PACKED_VALUE_BYTES_MAX).then(|| (*sequence, value).into());
         if packed.is_none() {
+            *record_bytes += joined.len() as u64;
             self.records.push(Record::from_joined(*sequence, key_len, joined));
         }
         index.put(index.end(hasher.hash(key)), key, packed);

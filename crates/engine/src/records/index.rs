@@ -35,6 +35,11 @@ use crate::store::{Range, SCANNED_KEY_BYTE};
 /// The number of leaves that are searched side by side.
 const SEARCHES: usize = 16;
 
+/// The usual memory of a leaf without its content: its fields, its separator, and the places of both.
+const LEAF_BYTES: usize = size_of::<Leaf>() + 96;
+/// The usual memory of a locator, with its share of the free buckets.
+const LOCATOR_BYTES: usize = 13;
+
 /// Sorted keys without duplicates, each with a short value or without a value.
 pub(crate) struct OrderedIndex {
     hasher: Arc<KeyHasher>,
@@ -58,6 +63,8 @@ pub(crate) struct Spot {
 struct Leaves {
     all: Vec<Option<Box<Leaf>>>,
     free: Vec<LeafId>,
+    /// The sum of [`Leaf::used`].
+    used: usize,
 }
 
 impl OrderedIndex {
@@ -71,6 +78,13 @@ impl OrderedIndex {
     /// An empty index that saves the memory of locators. It searches for each key, and ignores the hashes that it is given.
     pub(crate) fn without_locators(hasher: Arc<KeyHasher>) -> Self {
         Self { has_locators: false, ..Self::new(hasher) }
+    }
+
+    /// About how many bytes the index takes if its allocations have the usual spare capacity. The actual capacity would be a poor measure:
+    /// it stays the same for many deletes, whose space new keys can use, and a copy of the index does not inherit it.
+    pub(crate) fn footprint(&self) -> usize {
+        let Leaves { used, .. } = self.leaves;
+        used + used / 8 + self.separators.len() * LEAF_BYTES + self.locators.len() * LOCATOR_BYTES
     }
 
     /// Returns the value of a key, if that value is packed.
@@ -109,16 +123,15 @@ impl OrderedIndex {
     /// # Panics
     /// The key is empty or too long for a store, or the value is too long to be packed.
     pub(crate) fn put(&mut self, spot: Spot, key: &[u8], value: Option<Packed<'_>>) {
-        let leaf = &mut self.leaves[spot.leaf];
         let (slot, had_value) = match spot.found {
-            Ok(slot) => (slot, leaf.replace(slot, value)),
-            Err(position) if leaf.is_full() => {
+            Ok(slot) => (slot, self.leaves.change(spot.leaf, |leaf| leaf.replace(slot, value))),
+            Err(position) if self.leaves[spot.leaf].is_full() => {
                 self.split(spot.leaf, position, key);
                 return self.put(self.seek(spot.hash, key), key, value);
             }
             Err(position) => {
                 assert_key_len(key.len());
-                (leaf.insert(position, key, value), false)
+                (self.leaves.change(spot.leaf, |leaf| leaf.insert(position, key, value)), false)
             }
         };
         if had_value != value.is_some() && self.is_located(key) {
@@ -142,7 +155,7 @@ impl OrderedIndex {
         if self.leaves[spot.leaf].entry(slot).value().is_some() && self.is_located(key) {
             self.remove_locator(spot.hash, Locator::new(spot.hash, spot.leaf, slot));
         }
-        self.leaves[spot.leaf].remove(slot);
+        self.leaves.change(spot.leaf, |leaf| leaf.remove(slot));
         if self.leaves[spot.leaf].is_sparse() && self.separators.len() > 1 {
             self.merge_leaf_of(key);
         }
@@ -268,10 +281,11 @@ impl OrderedIndex {
 
     /// Splits a full leaf, in which a new key belongs at a position.
     fn split(&mut self, id: LeafId, position: usize, new_key: &[u8]) {
-        let left = &mut self.leaves[id];
+        let len = self.leaves[id].slots().len();
         // Keys that are inserted in order leave full leaves behind. Other insertions halve the leaf.
-        let at = if position == left.slots().len() { position } else { left.slots().len() / 2 };
-        let right = left.split_off(at);
+        let at = if position == len { position } else { len / 2 };
+        let right = self.leaves.change(id, |left| left.split_off(at));
+        let left = &self.leaves[id];
         let (mut separator, mut key) = (Vec::new(), Vec::new());
         left.entry(left.slots()[at - 1]).key(&mut separator);
         raise(&mut separator, right.at(0).map_or(new_key, |first| first.key(&mut key)));
@@ -326,7 +340,8 @@ impl OrderedIndex {
         for (position, old_slot) in (start..).zip(source.slots()) {
             let entry = source.entry(*old_slot);
             let value = entry.written().map(Packed::from);
-            let slot = self.leaves[target_id].insert(position, entry.key(&mut key), value);
+            let insert = |target: &mut Leaf| target.insert(position, entry.key(&mut key), value);
+            let slot = self.leaves.change(target_id, insert);
             if let Some(hash) = self.located_hash(entry, &mut key) {
                 let old = Locator::new(hash, source_id, *old_slot);
                 self.locators.segment_mut(hash).replace(old, Locator::new(hash, target_id, slot));
@@ -350,13 +365,24 @@ impl Leaves {
             self.all.push(None);
             LeafId::new(self.all.len() - 1)
         });
+        self.used += leaf.used();
         self.all[id.number()] = Some(Box::new(leaf));
         id
     }
 
     fn remove(&mut self, id: LeafId) -> Box<Leaf> {
         self.free.push(id);
+        self.used -= self[id].used();
         self.all[id.number()].take().expect("the leaf exists")
+    }
+
+    #[inline]
+    fn change<T>(&mut self, id: LeafId, change: impl FnOnce(&mut Leaf) -> T) -> T {
+        let leaf = self.all[id.number()].as_mut().expect("the leaf exists");
+        let before = leaf.used();
+        let result = change(leaf);
+        self.used = self.used - before + leaf.used();
+        result
     }
 }
 
@@ -366,13 +392,6 @@ impl std::ops::Index<LeafId> for Leaves {
     #[inline]
     fn index(&self, id: LeafId) -> &Leaf {
         self.all[id.number()].as_ref().expect("the leaf exists")
-    }
-}
-
-impl std::ops::IndexMut<LeafId> for Leaves {
-    #[inline]
-    fn index_mut(&mut self, id: LeafId) -> &mut Leaf {
-        self.all[id.number()].as_mut().expect("the leaf exists")
     }
 }
 

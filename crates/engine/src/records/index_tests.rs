@@ -51,6 +51,7 @@ impl OrderedIndex {
 fn check(index: &OrderedIndex, model: &Model) {
     assert!(index.separators.first_key_value().unwrap().0.is_empty());
     assert_eq!(index.leaves.all.iter().flatten().count(), index.separators.len());
+    assert_eq!(index.leaves.used, index.leaves.all.iter().flatten().map(|it| it.used()).sum());
     let is_empty = |id: &LeafId| index.leaves[*id].slots().is_empty();
     assert!(index.separators.len() == 1 || !index.separators.values().any(is_empty));
     let written = |entry: Entry<'_>| entry.written().map(|(at, value)| (at, value.to_vec()));

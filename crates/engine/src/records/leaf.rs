@@ -265,7 +265,7 @@ impl Leaf {
 
     /// The bytes of the template and of all entries.
     #[inline]
-    fn used(&self) -> usize {
+    pub(super) fn used(&self) -> usize {
         self.bytes.len() - usize::from(self.garbage)
     }
 

@@ -159,6 +159,11 @@ impl<S: Segment> PointTable<S> {
         self.grow(hasher);
     }
 
+    /// The number of items.
+    pub(crate) fn len(&self) -> usize {
+        self.len
+    }
+
     /// The segment for a hash.
     #[inline]
     pub(super) fn segment(&self, hash: u64) -> &S {

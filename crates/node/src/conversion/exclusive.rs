@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use ringfort_disk::{Disk, DiskCompletion, DiskError, DiskRequest, FileName};
 use ringfort_engine::{
-    CompactionStatus, CompletedFlush, EngineError, EngineStats, Generation, Job, JobDone, Range,
-    Retention, ScanControl, Scanned, SnapshotId, Staging, StorageEngine, StoreSize, StreamError,
-    Value, ValueHead, WriteBatch,
+    CompactionStatus, CompletedFlush, EngineError, EngineStats, Footprint, Generation, Job,
+    JobDone, Range, Retention, ScanControl, Scanned, SnapshotId, Staging, StorageEngine, StoreSize,
+    StreamError, Value, ValueHead, WriteBatch,
 };
 use ringfort_types::{Applied, GroupId};
 
@@ -140,6 +140,10 @@ impl StorageEngine for ExclusiveEngine {
         visitor: &mut dyn FnMut(&[u8], &[u8]) -> ScanControl,
     ) -> Result<(), EngineError> {
         self.engine.scan(group, range, visitor)
+    }
+
+    fn footprint(&self, group: GroupId) -> Option<Footprint> {
+        self.engine.footprint(group)
     }
 
     fn size(&self, group: GroupId) -> Result<StoreSize, EngineError> {

@@ -174,7 +174,7 @@ impl Conversion<'_> {
         let mut chosen = self.chosen.engine();
         let refused = open_store(&mut self.disk, &mut *chosen, group, base)?;
         let Some(mut reason) = refused else {
-            self.held += chosen.size(group)?.bytes;
+            self.held += held_bytes(&*chosen, group, chosen.size(group)?.bytes);
             return Ok(None);
         };
         for other in self.others {
@@ -215,7 +215,7 @@ impl Conversion<'_> {
         }
         self.read += stored;
         self.content += bytes;
-        self.held += bytes;
+        self.held += held_bytes(&*target, group, bytes);
         let nothing = Retention::Only(Generation(0));
         // What the chosen engine has of this store is incomplete or outdated.
         let written = target
@@ -233,6 +233,11 @@ impl Conversion<'_> {
             Err(error) => Err(error.into()),
         }
     }
+}
+
+/// The size of a store that has `bytes` of keys and values. It is less if the engine has packed them.
+fn held_bytes(engine: &dyn StorageEngine, group: GroupId, bytes: u64) -> u64 {
+    engine.footprint(group).map_or(bytes, |footprint| footprint.bytes.min(bytes))
 }
 
 fn count_shards(parts: &[WorkerPart]) -> usize {

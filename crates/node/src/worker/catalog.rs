@@ -6,6 +6,7 @@ use ringfort_cluster::control::{
     GroupProgress, GroupReport, HeldReplica, LeaderState, LearnerProgress, MembershipChange,
     RawRecord,
 };
+use ringfort_engine::Footprint;
 use ringfort_raft::{Change, ChangeError, Learner, ReplicationState};
 use ringfort_replica::command::CommandIdentity;
 use ringfort_replica::{ListQuery, MachineError, ProbeOutcome, ReadResult, Replica};
@@ -115,7 +116,7 @@ impl Replicas {
                     configuration: replica.raft().committed_configuration().1.clone(),
                     progress: GroupProgress {
                         lost_spill: learners.iter().find_map(lost).map(|why| (node, *why)),
-                        ..progress_of(replica)
+                        ..progress_of(replica, self.engine.footprint(group))
                     },
                 });
                 let held = HeldReplica { replica: replica.id(), quarantined: false };
@@ -211,9 +212,9 @@ impl Worker {
 }
 
 /// How far the learners of a group are that this replica leads.
-fn progress_of(replica: &Replica) -> GroupProgress {
+fn progress_of(replica: &Replica, footprint: Option<Footprint>) -> GroupProgress {
     let (state, bytes) = (replica.state(), replica.state().size().bytes);
-    let room_bytes = room_for(state.size(), state.retry_bytes() + state.history_bytes());
+    let room_bytes = room_for(state.size(), state.history_bytes(), footprint) + state.retry_bytes();
     if replica.raft().configuration().learners().is_empty() {
         return GroupProgress { bytes, room_bytes, ..GroupProgress::default() };
     }

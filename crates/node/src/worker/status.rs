@@ -13,7 +13,7 @@ use ringfort_types::{Applied, GroupId, Index, Monotonic, NodeNumber, ReplicaId, 
 use super::admission::Holdings;
 use super::maintenance::queues::{LedQueues, led};
 use super::maintenance::stream_space::{StreamSpace, space_of};
-use super::replicas::table::{OpenReplica, Slot};
+use super::replicas::table::Slot;
 use super::{ShardLead, Worker, WorkerStats};
 use crate::eviction::{EvictionSurvey, KEY_OVERHEAD_BYTES};
 use crate::forward::ForwardStats;
@@ -283,25 +283,26 @@ impl<'a> WorkerView<'a> {
     /// What this worker knows that decides how much the node evicts.
     #[must_use]
     pub fn eviction_survey(&self, now: Monotonic) -> EvictionSurvey {
-        let open =
-            self.0.replicas.groups().iter().filter_map(|group| self.0.replicas.get(*group).ok());
-        let data = |open: &OpenReplica| {
-            let size = open.replica.state().size();
-            size.bytes - open.replica.state().unswept_bytes() + size.keys * KEY_OVERHEAD_BYTES
+        let Worker { replicas, disk, flushes, .. } = self.0;
+        let mut survey = EvictionSurvey {
+            wanted: disk.eviction.wanted(now),
+            is_writing: !flushes.checkpoints.is_idle() || replicas.engine.is_compacting(),
+            ..EvictionSurvey::default()
         };
-
-        EvictionSurvey {
-            data: open.clone().map(data).sum(),
-            evictable: open
-                .clone()
-                .filter(|open| open.replica.state().has_deadlines())
-                .map(data)
-                .sum(),
-            wanted: self.0.disk.eviction.wanted(now),
-            unswept: open.map(|open| open.replica.state().unswept_bytes()).sum(),
-            is_writing: !self.0.flushes.checkpoints.is_idle()
-                || self.0.replicas.engine.is_compacting(),
+        for group in replicas.groups() {
+            let Ok(open) = replicas.get(*group) else { continue };
+            let state = open.replica.state();
+            let (size, unswept) = (state.size(), state.unswept_bytes());
+            let data = size.bytes - unswept + size.keys * KEY_OVERHEAD_BYTES;
+            let packed = replicas.engine.footprint(*group).map_or(data, |footprint| {
+                footprint.with_overhead(KEY_OVERHEAD_BYTES).saturating_sub(unswept).min(data)
+            });
+            survey.data += data;
+            survey.saved += data - packed;
+            survey.evictable += if state.has_deadlines() { packed } else { 0 };
+            survey.unswept += unswept;
         }
+        survey
     }
 
     /// The locks of transactions in the shards that it leads.

@@ -19,6 +19,7 @@ mod long_programs;
 mod malformed_stores;
 mod member;
 mod owner;
+mod packed_values;
 mod peer_requests;
 mod power_loss;
 mod readiness;

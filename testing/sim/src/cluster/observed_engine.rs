@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use ringfort_disk::{Disk, DiskCompletion, DiskError, DiskRequest, FileName};
 use ringfort_engine::{
-    CompactionStatus, CompletedFlush, EngineError, EngineStats, Generation, Job, JobDone, Range,
-    Retention, ScanControl, Scanned, SnapshotId, Staging, StorageEngine, StoreSize, StreamError,
-    Value, ValueHead, WriteBatch, WriteOperation,
+    CompactionStatus, CompletedFlush, EngineError, EngineStats, Footprint, Generation, Job,
+    JobDone, Range, Retention, ScanControl, Scanned, SnapshotId, Staging, StorageEngine, StoreSize,
+    StreamError, Value, ValueHead, WriteBatch, WriteOperation,
 };
 use ringfort_types::{Applied, GroupId};
 
@@ -191,6 +191,10 @@ impl StorageEngine for ObservedEngine {
         visitor: &mut dyn FnMut(&[u8], &[u8]) -> ScanControl,
     ) -> Result<(), EngineError> {
         self.inner.scan(group, range, visitor)
+    }
+
+    fn footprint(&self, group: GroupId) -> Option<Footprint> {
+        self.inner.footprint(group)
     }
 
     fn size(&self, group: GroupId) -> Result<StoreSize, EngineError> {

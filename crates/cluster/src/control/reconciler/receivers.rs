@@ -116,7 +116,7 @@ impl Receivers {
 
     /// Whether a move may begin beside those under way.
     pub(super) fn admits(&self, node: NodeNumber, progress: &GroupProgress) -> bool {
-        let fits = |room: NodeRoom| room.lack(progress.room_bytes, self.promised(node)).is_none();
+        let fits = |room: NodeRoom| room.lack(progress, self.promised(node)).is_none();
         self.room(node).is_some_and(fits)
     }
 
@@ -128,7 +128,7 @@ impl Receivers {
         group: GroupId,
         progress: &GroupProgress,
     ) {
-        self.promises.insert((node, group), (progress.room_bytes, now));
+        self.promises.insert((node, group), (progress.disk_bytes(), now));
     }
 
     /// Keeps the stopped nodes of a shard waiting while a stand-in receives it. Its unfinished copy would be discarded for them.
@@ -144,7 +144,7 @@ impl Receivers {
         record: &GroupRecord,
         progress: &GroupProgress,
     ) -> Option<Lack> {
-        let before = || self.room(node)?.lack(progress.room_bytes, 0);
+        let before = || self.room(node)?.lack(progress, 0);
         match (self.stopped.get(&node), receives(record, node)) {
             (Some((resource, _)), _) => Some(Lack { resource: *resource, bytes: None }),
             (None, true) => None,

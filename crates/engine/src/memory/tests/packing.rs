@@ -99,3 +99,30 @@ fn a_snapshot_is_packed_while_it_arrives() {
     target.drop_store(GROUP);
     assert_eq!(target.staging(GROUP), Staging::Failed);
 }
+
+#[test]
+fn the_footprint_is_close_to_the_allocated_bytes() {
+    for prefix in [0, 90, 200] {
+        let engine = with_sessions(&"p".repeat(prefix));
+        let (footprint, allocated) = (engine.footprint(GROUP).unwrap(), allocated(&engine) as u64);
+        assert!(footprint.bytes.abs_diff(allocated) < allocated / 10, "{footprint:?}, {allocated}");
+    }
+}
+
+#[test]
+fn the_footprint_counts_long_values_in_full() {
+    let mut engine = engine();
+    engine.create(GROUP).unwrap();
+    let (empty, key) = (engine.footprint(GROUP).unwrap(), Bytes::from_static(b"key"));
+    for (len, records) in [(5000, 1), (5000, 1), (10, 0), (9000, 1), (3000, 1)] {
+        write(&mut engine, [put(key.clone(), len)]);
+        let footprint = engine.footprint(GROUP).unwrap();
+        assert_eq!(footprint.records, records);
+        assert!((0..30).contains(&(footprint.bytes - empty.bytes - len as u64)), "{footprint:?}");
+    }
+    let (snapshot, _) = engine.snapshot(GROUP).unwrap();
+    let parts = read(&mut engine, snapshot);
+    engine.install(GROUP, &mut parts.into_iter()).unwrap().unwrap();
+    write(&mut engine, [WriteOperation::Delete { key }]);
+    assert!(engine.footprint(GROUP).unwrap().with_overhead(100) < empty.bytes + 10);
+}

@@ -1,7 +1,7 @@
 //! The [room](NodeRoom) of this node, from what it has measured, and the room that a replica takes.
 
 use ringfort_cluster::{NodeRoom, Supply};
-use ringfort_engine::StoreSize;
+use ringfort_engine::{Footprint, StoreSize};
 
 use super::disk_budget::Space;
 use super::memory_budget::Memory;
@@ -21,10 +21,12 @@ pub fn room_of(space: &Space, memory: Memory) -> NodeRoom {
     NodeRoom::new(memory, disk)
 }
 
-/// Estimates the space that a replica needs for `data`, and for `other_bytes` of remembered answers and history.
-pub(crate) fn room_for(data: StoreSize, other_bytes: u64) -> u64 {
+/// Estimates the space that a replica needs for `data` and its history. The estimate is too high for packed keys, so the `footprint` of
+/// this node's store limits it.
+pub(crate) fn room_for(data: StoreSize, history_bytes: u64, footprint: Option<Footprint>) -> u64 {
     let overhead = data.keys.saturating_mul(RECORD_OVERHEAD_BYTES);
-    data.bytes.saturating_add(overhead).saturating_add(other_bytes)
+    let estimate = data.bytes.saturating_add(overhead).saturating_add(history_bytes);
+    footprint.map_or(estimate, |it| it.with_overhead(RECORD_OVERHEAD_BYTES).min(estimate))
 }
 
 #[cfg(test)]

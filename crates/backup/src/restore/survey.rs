@@ -1,6 +1,7 @@
 //! What a restore point needs of a cluster, and whether the cluster has it.
 
-use ringfort_request::{ChangeKind, Description};
+use bytes::Bytes;
+use ringfort_request::{Change, ChangeKind, Description};
 use ringfort_types::limits::KEY_BYTES_MAX;
 
 use super::age::Expiry;
@@ -16,6 +17,10 @@ use crate::{Error, Verified};
 
 /// What a key takes in a store besides its own bytes and its value, roughly.
 const OVERHEAD_BYTES: u64 = 96;
+/// The engine `memory` packs a value up to this size beside its key, with less overhead and without the prefix that its neighbours share.
+const PACKED_BYTES_MAX: usize = 245;
+const PACKED_OVERHEAD_BYTES: u64 = 24;
+const PACKED_PREFIX_BYTES_MAX: usize = 128;
 /// The least that a restore has to free on a full node.
 const RELIEF_BYTES_MIN: u64 = 1 << 20;
 
@@ -29,6 +34,8 @@ pub(super) struct Needs {
     entry_bytes_max: u64,
     /// The room of the items, without later changes.
     copied_bytes: u64,
+    /// By how much packing can make that room smaller.
+    packed_bytes: u64,
     pub(super) collections: Collections,
     pub(super) quotas: QuotaNeeds,
     pub(super) deadlines: Deadlines,
@@ -42,6 +49,7 @@ pub(super) async fn read(
     quotas: QuotaNeeds,
 ) -> Result<(Verified, Needs), Error> {
     let mut needs = Needs { quotas, ..Needs::default() };
+    let mut previous = Bytes::new();
     while let Some(entries) = replay.next().await? {
         spool.add(&entries, prefix).await;
         entries.iter().for_each(|entry| needs.quotas.note(entry, prefix));
@@ -59,12 +67,25 @@ pub(super) async fn read(
             if change.position == 0 {
                 needs.copied_bytes +=
                     (change.key.len() + change.value.len()) as u64 + OVERHEAD_BYTES;
+                needs.packed_bytes += saved_by_packing(&previous, change);
+                previous = change.key.clone();
             }
         }
     }
     let verified = replay.finish()?;
     needs.deadlines.finish(&verified.manifest);
     Ok((verified, needs))
+}
+
+/// What an item saves at best. An estimate that is too high would refuse a backup in a cluster as large as the backup's source.
+fn saved_by_packing(previous_key: &[u8], item: &Change) -> u64 {
+    let pairs = previous_key.iter().zip(&item.key).take(PACKED_PREFIX_BYTES_MAX);
+    let shared = pairs.take_while(|(left, right)| left == right).count() as u64;
+    if item.value.len() <= PACKED_BYTES_MAX {
+        shared + OVERHEAD_BYTES - PACKED_OVERHEAD_BYTES
+    } else {
+        0
+    }
 }
 
 impl Needs {
@@ -120,6 +141,7 @@ impl Needs {
         let needed = if mapping.prefix.is_empty() { whole } else { self.copied_bytes.min(whole) };
         let expired = self.deadlines.count(&verified.manifest, expiry);
         let needed = needed
+            .saturating_sub(self.packed_bytes)
             .saturating_sub(expired.bytes)
             .saturating_sub((expired.keys + expired.messages) * OVERHEAD_BYTES);
         let deleted = present.bytes + present.items * OVERHEAD_BYTES;
@@ -146,5 +168,19 @@ impl Needs {
             }
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_item_with_a_short_value_counts_as_packed() {
+        let saved = |len| {
+            let (key, value) = (Bytes::from("session:2"), vec![0; len].into());
+            saved_by_packing(b"session:1", &Change { key, value, ..Change::default() })
+        };
+        assert_eq!([saved(16), saved(1024)], [8 + 72, 0]);
     }
 }

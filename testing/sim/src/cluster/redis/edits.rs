@@ -18,6 +18,14 @@ const SCRIPT: &str = "local replies = {} for i, line in ipairs(ARGV) do local wo
     for word in string.gmatch(line, '%S+') do words[#words + 1] = word end \
     replies[i] = redis.call(unpack(words)) end return replies";
 
+/// The edits whose ids are multiples of this number change a string that engines patch in place.
+const LONG_STRING_EVERY: u64 = 8;
+
+/// Numbers the ids of the edits that write only short values.
+pub(in crate::cluster) fn short_edit_id(number: u64) -> u64 {
+    number + number / (LONG_STRING_EVERY - 1) + 1
+}
+
 /// An edit as a client sends it.
 pub(in crate::cluster) fn sent_edit(id: u64) -> String {
     if id.is_multiple_of(3) { script("EVAL", &edit(id)) } else { edit(id) }
@@ -49,7 +57,7 @@ pub(super) fn edit(id: u64) -> String {
         then
     };
     // The engines apply this change in place.
-    let then = if id.is_multiple_of(8) {
+    let then = if id.is_multiple_of(LONG_STRING_EVERY) {
         let offset = PATCHED_BYTES_MIN as u64 + id % 400;
         format!(
             "SETRANGE long {offset} {id};APPEND long {id};BITCOUNT long {PATCHED_BYTES_MIN} -1;{then}"

@@ -71,6 +71,8 @@ def started(options: Namespace, load: Load) -> Iterator[list[System]]:
                 settings = [f"storage.engine={engine}"]
                 cluster = ringfort(executable, load.nodes, settings, variables=variables)
                 nodes = stack.enter_context(cluster)
+                if variables and not nodes[0].process.has_loaded(variables["LD_PRELOAD"]):
+                    raise SystemExit(f"A static executable has no slow syncs: {executable}")
                 first = nodes.index(leader(nodes)) - options.follower
                 systems.append(System(f"{prefix}`{engine}`", nodes[first:] + nodes[:first]))
         yield systems

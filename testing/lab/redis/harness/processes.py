@@ -61,6 +61,9 @@ class Process:
     def resident_bytes(self) -> int:
         return int(psutil.Process(self.child.pid).memory_info().rss)
 
+    def has_loaded(self, library: str) -> bool:
+        return Path(library).name in Path(f"/proc/{self.child.pid}/maps").read_text()
+
 
 def output(command: Sequence[str], variables: Mapping[str, str] | None = None) -> str:
     """Runs a program to its end, and returns what it printed. Raises if the program fails."""

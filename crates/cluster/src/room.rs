@@ -114,8 +114,8 @@ impl NodeRoom {
     pub(crate) fn lack(&self, group: &GroupProgress, promised: u64) -> Option<Lack> {
         self.supplies().into_iter().find_map(|(resource, supply)| {
             let needed = match resource {
-                Resource::Memory => group.room_bytes,
-                Resource::Disk => group.disk_bytes().saturating_mul(2),
+                Resource::Memory => group.memory_bytes(),
+                Resource::Disk => group.room_bytes.saturating_mul(2),
             };
             let needed = needed.saturating_add(promised);
             let missing = needed.saturating_add(supply.spare).saturating_sub(supply.free);
@@ -194,8 +194,8 @@ mod tests {
         NodeRoom::new(if holds_data { memory } else { Supply::UNLIMITED }, disk)
     }
 
-    fn group(bytes: u64, room_bytes: u64) -> GroupProgress {
-        GroupProgress { bytes, room_bytes, ..GroupProgress::default() }
+    fn group(packed_bytes: u64, room_bytes: u64) -> GroupProgress {
+        GroupProgress { packed_bytes, room_bytes, ..GroupProgress::default() }
     }
 
     fn lack(room: NodeRoom, mib: u64, promised: u64) -> Option<(Resource, u64)> {
@@ -216,7 +216,7 @@ mod tests {
 
     #[test]
     fn packed_keys_need_their_full_size_only_on_disk() {
-        let lack = |room: NodeRoom| Some(room.lack(&group(250 * MIB, 100 * MIB), 0)?.resource);
+        let lack = |room: NodeRoom| Some(room.lack(&group(100 * MIB, 250 * MIB), 0)?.resource);
         assert_eq!(lack(room(116, 10_000, true)), None);
         assert_eq!(lack(room(116, 520, true)), Some(Resource::Disk));
     }

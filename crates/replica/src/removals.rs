@@ -70,6 +70,11 @@ impl Removals {
         may_have && self.watched.borrow().get(hash).is_none_or(|since| since > revision)
     }
 
+    /// Whether ticks have to free the memory of watches.
+    pub(crate) fn has_watches(&self) -> bool {
+        self.watched.borrow().generations.iter().any(|keys| !keys.is_empty())
+    }
+
     /// Frees the memory of old watches.
     pub(crate) fn handle_tick(&mut self, now: Monotonic) {
         let watched = self.watched.get_mut();

@@ -56,17 +56,20 @@ pub struct LeaderState {
 pub struct GroupProgress {
     /// The size of the group's data.
     pub bytes: u64,
-    /// About how much room another replica needs. It is less than `bytes` if packed keys share long prefixes in memory.
+    /// About how much room another replica needs.
     pub room_bytes: u64,
+    /// About how much of that room the replica needs in memory, where its keys may be packed. 0: all of it.
+    pub packed_bytes: u64,
     pub learners: Vec<LearnerProgress>,
     /// The leader's node and its reason, if the snapshot of a learner has begun again because the leader gave up its spill.
     pub lost_spill: Option<(NodeNumber, SpillObstacle)>,
 }
 
 impl GroupProgress {
-    /// About how large the files of another replica are. They spell out every key.
-    pub(crate) fn disk_bytes(&self) -> u64 {
-        self.room_bytes.max(self.bytes)
+    /// About how much memory another replica needs.
+    #[must_use]
+    pub fn memory_bytes(&self) -> u64 {
+        if self.packed_bytes == 0 { self.room_bytes } else { self.packed_bytes }
     }
 }
 
@@ -114,6 +117,7 @@ impl From<&GroupReport> for pb::GroupReport {
             quarantined: report.held.quarantined,
             bytes: leading.map_or(0, |leading| leading.progress.bytes),
             room_bytes: leading.map_or(0, |leading| leading.progress.room_bytes),
+            packed_bytes: leading.map_or(0, |leading| leading.progress.packed_bytes),
             learners: leading
                 .into_iter()
                 .flat_map(|leading| &leading.progress.learners)
@@ -145,10 +149,15 @@ impl TryFrom<pb::GroupReport> for GroupReport {
             let node = report.spill_node.try_into().map_err(|_| wrong("report.spill_node"))?;
             let lost_spill =
                 SpillObstacle::of(report.spill_obstacle()).map(|it| (NodeNumber(node), it));
-            let bytes = report.bytes;
-            let room_bytes = if report.room_bytes == 0 { bytes } else { report.room_bytes };
-            let progress =
-                GroupProgress { bytes, room_bytes, learners: learners.collect(), lost_spill };
+            let (bytes, room_bytes) = (report.bytes, report.room_bytes.max(report.bytes));
+            let packed_bytes = report.packed_bytes;
+            let progress = GroupProgress {
+                bytes,
+                room_bytes,
+                packed_bytes,
+                learners: learners.collect(),
+                lost_spill,
+            };
             Ok(LeaderState { term: Term(report.term), configuration, progress })
         });
         let held =

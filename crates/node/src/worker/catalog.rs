@@ -11,7 +11,7 @@ use ringfort_raft::{Change, ChangeError, Learner, ReplicationState};
 use ringfort_replica::command::CommandIdentity;
 use ringfort_replica::{ListQuery, MachineError, ProbeOutcome, ReadResult, Replica};
 use ringfort_request::{Context, Operation, Principal, RequestResult, Trace};
-use ringfort_types::{GroupId, Key, Monotonic, NamespaceId, NodeNumber, Version};
+use ringfort_types::{FeatureLevel, GroupId, Key, Monotonic, NamespaceId, NodeNumber, Version};
 
 use super::admission::room_for;
 use super::leadership::transfers::Transfers;
@@ -214,9 +214,12 @@ impl Worker {
 /// How far the learners of a group are that this replica leads.
 fn progress_of(replica: &Replica, footprint: Option<Footprint>) -> GroupProgress {
     let (state, bytes) = (replica.state(), replica.state().size().bytes);
-    let room_bytes = room_for(state.size(), state.history_bytes(), footprint) + state.retry_bytes();
+    // A node of version 0.4.0 packs no keys.
+    let packs = replica.proposals().active_level() >= FeatureLevel::PACKED_VALUES;
+    let [room_bytes, packed_bytes] = [None, footprint.filter(|_| packs)]
+        .map(|it| room_for(state.size(), state.history_bytes(), it) + state.retry_bytes());
     if replica.raft().configuration().learners().is_empty() {
-        return GroupProgress { bytes, room_bytes, ..GroupProgress::default() };
+        return GroupProgress { bytes, room_bytes, packed_bytes, ..GroupProgress::default() };
     }
     let raft = replica.status().raft;
     let learners = raft.configuration.learners().iter().map(|learner| {
@@ -233,7 +236,13 @@ fn progress_of(replica: &Replica, footprint: Option<Footprint>) -> GroupProgress
         let catch_up_index = trailing.map(|peer| peer.matched);
         LearnerProgress { id: learner.id, bytes_sent, follows, catch_up_index }
     });
-    GroupProgress { bytes, room_bytes, learners: learners.collect(), lost_spill: None }
+    GroupProgress {
+        bytes,
+        room_bytes,
+        packed_bytes,
+        learners: learners.collect(),
+        lost_spill: None,
+    }
 }
 
 /// The key of a catalog record.

@@ -35,7 +35,8 @@ fn estimates(value_bytes: usize) -> (u64, EvictionSurvey) {
     let sent = view.reports().into_iter().filter_map(|(_, report)| report);
     let received =
         sent.map(|report| GroupReport::try_from(pb::GroupReport::from(&report)).unwrap());
-    let room = received.filter_map(|report| report.leading).map(|it| it.progress.room_bytes).sum();
+    let room =
+        received.filter_map(|report| report.leading).map(|it| it.progress.memory_bytes()).sum();
     (room, view.eviction_survey(now))
 }
 

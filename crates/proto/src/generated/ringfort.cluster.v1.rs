@@ -296,6 +296,9 @@ pub struct GroupReport {
     pub spill_obstacle: i32,
     #[prost(uint32, tag = "32")]
     pub spill_node: u32,
+    /// If the replica leads: about how much memory another replica needs with packed keys, from feature level 8. 0: `room_bytes`.
+    #[prost(uint64, tag = "33")]
+    pub packed_bytes: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LearnerProgress {

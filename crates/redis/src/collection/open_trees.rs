@@ -251,8 +251,11 @@ impl Shelf {
             if open.load.journal_bytes == 0 && pages.is_some_and(|it| it <= CLOSED_PAGES_MAX) {
                 self.close(tree);
             } else {
+                let is_urgent = before > self.limits.memory_bytes / 4 * 5;
                 self.update(tree, |open| {
-                    open.pager.iter_mut().for_each(|it| it.slots.evict(it.versions.epoch));
+                    open.pager
+                        .iter_mut()
+                        .for_each(|it| it.slots.evict(it.versions.epoch, is_urgent));
                 });
             }
             self.hand = tree;

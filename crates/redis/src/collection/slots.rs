@@ -177,12 +177,12 @@ impl Slots {
         Ok(slot)
     }
 
-    /// Drops some disposable pages that have not been used lately.
-    pub(super) fn evict(&mut self, epoch: u64) {
+    /// Drops some disposable pages. Unless that `is_urgent`, the pages that have been used lately stay.
+    pub(super) fn evict(&mut self, epoch: u64, is_urgent: bool) {
         for _ in 0..EVICTED_BUCKETS.min(self.table.num_buckets()) {
             self.hand = (self.hand + 1) % self.table.num_buckets();
             if let Some((number, slot)) = self.table.get_bucket_mut(self.hand)
-                && !std::mem::take(&mut slot.is_used)
+                && (!std::mem::take(&mut slot.is_used) || is_urgent)
                 && slot.is_disposable(*number, epoch)
             {
                 let number = *number;

@@ -128,7 +128,7 @@ impl Receivers {
         group: GroupId,
         progress: &GroupProgress,
     ) {
-        self.promises.insert((node, group), (progress.disk_bytes(), now));
+        self.promises.insert((node, group), (progress.room_bytes, now));
     }
 
     /// Keeps the stopped nodes of a shard waiting while a stand-in receives it. Its unfinished copy would be discarded for them.

@@ -239,6 +239,18 @@ fn a_long_program_counts_each_copy_of_a_journal() {
 }
 
 #[test]
+fn pages_that_one_command_has_used_twice_are_evicted_too() {
+    let mut server = Server::new(1);
+    (server.leader.page_bytes, server.leader.limits.open_bytes) = (32, 100 << 10);
+    let all = String::from_iter((0..6000).map(|member| format!(" {member:08}")));
+    let mut words = Vec::from_iter(["SADD", "s"].into_iter().chain(all.split_whitespace()));
+    server.call(&words);
+    words[0] = "SMISMEMBER";
+    server.call(&words);
+    assert!(server.leader.trees.load().memory_bytes <= 125 << 10);
+}
+
+#[test]
 fn open_trees_stay_within_their_memory_and_are_closed_when_unused() {
     let mut server = Server::new(1);
     server.leader.limits.open_bytes = 100 << 10;

@@ -78,6 +78,7 @@ impl Replica {
         let due = self.state.machine.awaits_time()
             || self.state.machine.next_forget().is_some()
             || self.state.has_transactions()
+            || self.state.machine.removals.has_watches()
             || self.time.is_counting(&self.raft)
             || !self.proposals.locking.is_idle();
 

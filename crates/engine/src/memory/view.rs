@@ -3,7 +3,7 @@
 //!
 //! Each part begins with the first key that was not read. It merges the current keys with those of
 //! the [history](super::history). Of all values that it finds for a key, at most one is not newer than the
-//! snapshot, and that value belongs to the snapshot. If there is none, the key did not exist then.
+//! snapshot, and that value belongs to the snapshot. Without such a value, the key was absent when the snapshot began.
 
 mod parts;
 

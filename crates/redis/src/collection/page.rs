@@ -134,7 +134,7 @@ impl Page {
         bytes.filter(|_| self.level > 0 && index < self.len()).map_or_default(Child::decode)
     }
 
-    /// The children of an inner page. A leaf has none.
+    /// The children of an inner page. A leaf has no children.
     pub(super) fn children(&self) -> impl Iterator<Item = Child> {
         (0..if self.level > 0 { self.len() } else { 0 }).map(|index| self.child(index))
     }

@@ -27,7 +27,7 @@ const PARTS_MAX: u8 = 4;
 /// What the database has for a page.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Footprint {
-    /// The number of parts. A new page has none.
+    /// The number of stored parts. It is 0 for a new page.
     pub(super) parts: u8,
     /// The length of the first part.
     pub(super) len: usize,

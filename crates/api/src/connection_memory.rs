@@ -53,6 +53,12 @@ impl ConnectionMemory {
         self.0.limit.store(bytes, Relaxed);
     }
 
+    /// How many bytes connections may take.
+    #[must_use]
+    pub fn limit(&self) -> usize {
+        self.0.limit.load(Relaxed)
+    }
+
     /// Whether a further connection has to be refused.
     #[must_use]
     pub fn is_full(&self) -> bool {

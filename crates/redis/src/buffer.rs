@@ -49,7 +49,7 @@ pub(crate) struct Slot {
     /// The position of the stored value in [`Buffer::bases`].
     base: Option<usize>,
     /// The number of the command that wrote the slot.
-    command: u64,
+    pub(crate) command: u64,
 }
 
 #[derive(Clone, Debug)]

@@ -7,6 +7,7 @@ mod access;
 mod entry;
 mod limits;
 mod pages;
+mod script_reads;
 mod view;
 mod warming;
 mod watch;
@@ -24,6 +25,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 pub use self::entry::Entry;
 pub(crate) use self::pages::PageWrite;
+use self::script_reads::ScriptReads;
 pub(crate) use self::view::View;
 pub(crate) use self::warming::WARMED_NAMES_MAX;
 pub use self::warming::warm_requests;
@@ -109,6 +111,8 @@ pub struct Db<'a> {
     tag_len: usize,
     /// What the buffer knew about that key when the key was read, which saves a write of the key a second search.
     search: Option<Search>,
+    /// Is present if the request asks which keys its scripts read.
+    pub(crate) script_reads: Option<Box<ScriptReads>>,
 }
 
 /// Keys with names.
@@ -492,6 +496,7 @@ impl<'a> Db<'a> {
             key,
             tag_len,
             search,
+            script_reads: request.reports_reads.then(Box::default),
         }
     }
 

@@ -63,6 +63,7 @@ impl Draft {
             exceeds_quota: false,
             empty_databases: Vec::new(),
             changed_nothing: self.changed_nothing,
+            used_keys: None,
         }
     }
 }

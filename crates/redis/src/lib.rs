@@ -50,6 +50,7 @@ mod script_host;
 mod series;
 pub mod sweeper;
 pub mod testing;
+pub mod tracking;
 
 pub use buffer::RoundEffects;
 pub use collection::{OpenTrees, TreeLoad, write_back};
@@ -57,7 +58,7 @@ pub use commands::hashes::reaper::Reaper;
 pub use commands::streams::changes as stream_changes;
 pub use db::{Db, Entry, warm_requests};
 pub use error::{Error, Result};
-pub use guard::TreeGuard;
+pub use guard::{TrackingGuard, TreeGuard};
 pub use help::command_docs;
 pub use leader::{Leader, Moment};
 pub use program_limits::ProgramLimits;

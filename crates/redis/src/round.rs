@@ -16,6 +16,7 @@ use crate::error::{Error, Result};
 use crate::leader::Moment;
 use crate::program_limits::{Mode, WORK_MAX};
 use crate::reply::{Reply, dispose_reply, put_length};
+use crate::tracking::writes::FirstWrites;
 use crate::{Leader, QuotaGrowth, command, commands, long, quota_growth, series};
 
 /// A round takes no further program after this many bytes of effects and replies, or after this much work.
@@ -75,6 +76,7 @@ pub struct Round {
     buffer: Box<Buffer>,
     reply_bytes: usize,
     work: Duration,
+    first_writes: FirstWrites,
     /// A program whose reply would make the answer to its request larger than this meets [`Obstacle::Answers`].
     pub answer_bytes_max: usize,
     /// Whether a program that exceeds a limit meets [`Obstacle::Long`] instead of failing.
@@ -103,6 +105,7 @@ impl Round {
             buffer,
             reply_bytes: 0,
             work: Duration::ZERO,
+            first_writes: FirstWrites::default(),
             answer_bytes_max: usize::MAX,
             allows_long: false,
             allows_series: true,
@@ -138,7 +141,31 @@ impl Round {
     ///
     /// # Errors
     /// The first program has met an obstacle, and the request has changed nothing.
+    #[inline]
     pub fn run(
+        &mut self,
+        on: (&mut dyn Store, &mut Leader),
+        request: &RedisRequest,
+        admit: &mut dyn FnMut(Growth) -> Admission,
+    ) -> std::result::Result<RedisAnswer, Obstacle> {
+        if !request.reports_writes {
+            return self.run_programs(on, request, admit);
+        }
+        let keys = FirstWrites::candidates(request, &self.buffer);
+        let answer = self.run_programs(on, request, admit)?;
+        self.first_writes.add(request, keys, &self.buffer);
+        Ok(answer)
+    }
+
+    /// After the last request of the round, adds the keys that only this request has written to its answer, if the request asks for them.
+    #[inline]
+    pub fn report_writes(&self, request: &RedisRequest, answer: &mut RedisAnswer) {
+        if request.reports_writes {
+            self.first_writes.report(request, answer, &self.buffer);
+        }
+    }
+
+    fn run_programs(
         &mut self,
         (store, leader): (&mut dyn Store, &mut Leader),
         request: &RedisRequest,
@@ -203,7 +230,8 @@ impl Round {
                 break;
             }
         }
-        let answer = draft.into_answer();
+        let mut answer = draft.into_answer();
+        answer.used_keys = db.script_reads.take().map(|reads| reads.into_report());
         self.reply_bytes += answer.bytes();
         Ok(answer)
     }

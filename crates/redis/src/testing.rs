@@ -226,6 +226,7 @@ impl Server {
             round.allows_long = self.allows_long;
             answer =
                 round.run((&mut self.store, &mut self.leader), request, &mut |_| Admission::Admit);
+            answer.iter_mut().for_each(|answer| round.report_writes(request, answer));
             let effects = round.finish();
             self.store.apply(effects.to_vec());
             self.leader.recycle(effects);

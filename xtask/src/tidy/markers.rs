@@ -145,6 +145,8 @@ const SLEEPS: &[(&str, &str)] = &[
     ("crates/server/src/services/redis/session.rs", "the pause before a retry"),
     ("crates/server/src/shell/worker/alarm.rs", "the time at which a turn is due"),
     ("crates/server/src/services/redis/socket.rs", "the pause before memory is asked for again"),
+    ("crates/server/src/services/redis/tracking/feeds.rs", "the timer of a core"),
+    ("crates/server/src/services/redis/tracking/sender.rs", "the pause for slow subscribers"),
     ("testing/system/tests/server/crash/cycles.rs", "a crash comes at a random moment"),
     ("testing/faults/src/episode.rs", "an episode has a length in time"),
     ("testing/faults/src/faults.rs", "a fault has a length in time"),

@@ -5,6 +5,7 @@ use ringfort_request::redis::keys;
 use ringfort_request::redis::keys::DATABASES;
 
 use crate::reply::Protocol;
+use crate::tracking::options::Options;
 
 /// The state of a connection that commands of the host read and change.
 #[derive(Clone, Debug, Default)]
@@ -21,6 +22,8 @@ pub struct Client {
     pub subscriptions: usize,
     /// Whether the cluster's feature level is too low for functions.
     pub lacks_functions: bool,
+    /// `None`: tracking is off.
+    pub tracking: Option<Box<Options>>,
 }
 
 impl Client {
@@ -28,6 +31,14 @@ impl Client {
     #[must_use]
     pub fn may_read(&self, key: &[u8]) -> bool {
         self.grants.as_ref().is_none_or(|it| it.read.iter().any(|prefix| key.starts_with(prefix)))
+    }
+
+    /// Whether the user may read any key of a database.
+    pub(crate) fn has_grant_in(&self, database: u32) -> bool {
+        self.grants.as_ref().is_none_or(|grants| {
+            let all = keys::key(database, b"");
+            grants.read.iter().any(|prefix| prefix.starts_with(&all) || all.starts_with(prefix))
+        })
     }
 
     /// Whether the user may read and write every key of every database.

@@ -15,6 +15,7 @@ use crate::number::integer;
 use crate::parser::ProtocolError;
 use crate::pubsub::published_channel;
 use crate::reply::{Protocol, Reply};
+use crate::tracking::options::Options;
 
 /// What the connection has to do for a command.
 pub(super) enum Taken {
@@ -29,7 +30,7 @@ pub(super) enum Taken {
 
 /// The parts of a connection that commands change when they arrive.
 pub(super) struct Intake<'a> {
-    pub(super) client: &'a Client,
+    pub(super) client: &'a mut Client,
     pub(super) transaction: &'a mut Transaction,
     pub(super) pipeline: &'a mut Pipeline,
     pub(super) bytes_max: usize,
@@ -39,6 +40,38 @@ pub(super) struct Intake<'a> {
 impl Intake<'_> {
     #[inline]
     pub(super) fn take(&mut self, words: &mut Vec<Bytes>) -> Taken {
+        if self.client.tracking.is_some() { self.take_tracked(words) } else { self.take_any(words) }
+    }
+
+    /// Answers `CLIENT CACHING` at once, so that a pipeline of cached reads needs only one request. As in Redis, its mark lasts
+    /// until the end of the next command or block, unless that command is `CLIENT`.
+    #[inline(never)]
+    fn take_tracked(&mut self, words: &mut Vec<Bytes>) -> Taken {
+        let is_client = words[0].eq_ignore_ascii_case(b"client");
+        if is_client
+            && words.get(1).is_some_and(|word| word.eq_ignore_ascii_case(b"caching"))
+            && !self.transaction.is_open()
+            && !self.is_subscribed()
+        {
+            let result = Options::mark(self.client.tracking.as_deref_mut(), &words[2..], false);
+            return self.reply(command::find(&words[0]), result);
+        }
+        let position = self.pipeline.queue.entries.len();
+        let taken = self.take_any(words);
+        let Some(options) = &mut self.client.tracking else { return taken };
+        if let Some(queued) = self.pipeline.queue.entries.get_mut(position) {
+            let command = queued.command;
+            let may_read = command.has_keys() && !command.has(Command::WRITES)
+                || command.has(Command::IS_SCRIPT)
+                || command.name == "exec";
+            queued.is_tracked = options.tracks_next() && may_read;
+        }
+        options.is_marked &= is_client || self.transaction.is_open();
+        taken
+    }
+
+    #[inline]
+    fn take_any(&mut self, words: &mut Vec<Bytes>) -> Taken {
         let command = match command::resolve(words) {
             Ok(command) => command,
             Err(error) => return self.take_unresolved(&words[0], error),

@@ -106,6 +106,8 @@ pub struct Connection {
     blocking: Option<Box<Blocking>>,
     steps: Steps,
     download: Option<Download>,
+    /// A download has failed, so the output ends within a reply.
+    is_cut_off: bool,
     /// Is present while the only program is that of `FLUSHALL`.
     flush_all: Option<FlushAll>,
     /// The libraries for the next request. An exchange that exists meanwhile is the lookup's own.
@@ -135,6 +137,7 @@ impl Connection {
             blocking: None,
             steps: Steps::default(),
             download: None,
+            is_cut_off: false,
             flush_all: None,
             lookup: None,
             needs_session: false,
@@ -326,7 +329,10 @@ impl Connection {
             }
             Err(refusal) if exchange.handle_refusal(now, &refusal) == Verdict::Retry => return,
             // The program has had its effects, and an error cannot follow a part of a reply.
-            Err(_) => self.close_after(0),
+            Err(_) => {
+                self.is_cut_off = true;
+                self.close_after(0);
+            }
         }
         self.exchange = None;
         self.download.take().into_iter().for_each(|it| sessions.release_later(it.release()));
@@ -451,7 +457,12 @@ impl Connection {
             finds_empty,
             is_trial,
             libraries: self.lookup.take().map_or_default(|lookup| lookup.libraries),
+            reports_reads: false,
+            reports_writes: false,
         };
+        if self.client.tracking.is_some() {
+            self.ask_for_keys(&mut request);
+        }
         // `SCRIPT KILL` runs no Lua, so it cannot be what ends a leader.
         request.has_script = has_script && !(request.programs.len() == 1 && is_kill(&request));
         self.exchange.insert(Exchange::new(now, request)).kind = kind;

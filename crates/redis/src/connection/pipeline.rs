@@ -51,7 +51,14 @@ impl Pipeline {
         {
             options.is_whole = true;
         }
-        self.push(Queued { command, flags, may_block, bytes, following_bytes: 0 });
+        self.push(Queued {
+            command,
+            flags,
+            may_block,
+            is_tracked: false,
+            bytes,
+            following_bytes: 0,
+        });
     }
 
     /// Adds a `MULTI` block. `flags` are those that any of its commands has.
@@ -62,7 +69,14 @@ impl Pipeline {
     ) {
         let bytes = calls.bytes() + options.bytes();
         self.queue.programs.push(calls, options);
-        self.push(Queued { command: exec, flags, may_block: false, bytes, following_bytes: 0 });
+        self.push(Queued {
+            command: exec,
+            flags,
+            may_block: false,
+            is_tracked: false,
+            bytes,
+            following_bytes: 0,
+        });
     }
 
     /// Adds the reply to the newest command, which is no program.

@@ -31,6 +31,8 @@ pub(super) struct Queued {
     /// The flags that any command of the program has.
     pub(super) flags: u16,
     pub(super) may_block: bool,
+    /// Whether the keys that the program reads are tracked.
+    pub(super) is_tracked: bool,
     pub(super) bytes: usize,
     /// How many bytes of [`Queue::following`] follow the program's reply.
     pub(super) following_bytes: usize,

@@ -1,6 +1,7 @@
 //! What a host can see of a connection.
 
 use bytes::Bytes;
+use ringfort_request::redis::RedisRequest;
 use ringfort_types::Monotonic;
 
 use super::Connection;
@@ -105,6 +106,29 @@ impl Connection {
     #[must_use]
     pub fn has_untaken_input(&self) -> bool {
         !self.input.is_empty() || self.parser.announced_bytes() > 0 || self.exclusive.is_some()
+    }
+
+    /// Whether the output ends within a reply, so that the host may append nothing.
+    #[inline]
+    #[must_use]
+    pub fn has_partial_reply(&self) -> bool {
+        self.download.is_some() || self.is_cut_off
+    }
+
+    /// For each program without a reply, whether the keys that it reads are tracked.
+    pub(crate) fn tracked_programs(&self) -> impl Iterator<Item = bool> {
+        self.pipeline.queue.entries.iter().map(|queued| queued.is_tracked)
+    }
+
+    /// Lets the request of a connection with tracking ask for the keys that only the leader knows. Below feature level 8, some replicas
+    /// could not read an answer with such keys.
+    #[inline(never)]
+    pub(super) fn ask_for_keys(&self, request: &mut RedisRequest) {
+        let mut tracked = self.pipeline.queue.entries.iter().filter(|queued| queued.is_tracked);
+        request.reports_reads = !self.client.lacks_functions
+            && tracked.any(|queued| queued.flags & Command::IS_SCRIPT != 0);
+        request.reports_writes = request.is_write()
+            && self.client.tracking.as_ref().is_some_and(|options| options.skips_own_writes);
     }
 
     /// Whether the host has [reported the end of the input](Self::handle_end_of_input).

@@ -178,12 +178,14 @@ fn execute(mut leader: Leader, request: &RedisRequest, moment: Moment) -> Result
         .inspect_err(|_| db.buffer.undo_program());
     let (mut reply, activity): (_, Activity) =
         (std::mem::take(&mut db.running.reply_pieces), db.running.activity);
+    let used_keys = db.script_reads.take().map(|reads| reads.into_report());
     drop(db);
     reply.extend((!rest.is_empty()).then(|| rest.into()));
     #[cfg(feature = "lua")]
     dispose(leader.interpreter);
     let (ending, growth) = result?;
-    let answer = RedisAnswer { ending, activity: Some(activity), ..RedisAnswer::default() };
+    let answer =
+        RedisAnswer { ending, activity: Some(activity), used_keys, ..RedisAnswer::default() };
     let mut outcome = Outcome::new(answer, reply, buffer, growth, leader.script_host);
     outcome.flushes = store.is_flushed;
     Ok(outcome)

@@ -87,6 +87,11 @@ fn run_command(db: &mut Db<'_>, stack: &Stack<'_>, may_write: bool) -> Result<Re
         paced(command.keys_in(&words).take(PREFETCHED_KEYS_MAX))
             .for_each(|name| _ = db.prefetch(name));
     }
+    if let Some(reads) = &mut db.script_reads
+        && !command.has(Command::WRITES)
+    {
+        command.keys_in(&words).for_each(|name| reads.add(name));
+    }
     db.call(command, &words)
 }
 

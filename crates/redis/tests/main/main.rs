@@ -27,6 +27,7 @@ mod scripts;
 mod series;
 mod strings;
 mod subscribers;
+mod tracking;
 mod trials;
 mod types;
 

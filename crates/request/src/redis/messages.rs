@@ -43,6 +43,10 @@ pub struct RedisRequest {
     pub is_trial: bool,
     /// The libraries of the functions that the programs call.
     pub libraries: Vec<Library>,
+    /// Asks for [`UsedKeys::read`].
+    pub reports_reads: bool,
+    /// Asks for [`UsedKeys::written`].
+    pub reports_writes: bool,
 }
 
 impl RedisRequest {
@@ -93,6 +97,21 @@ pub struct RedisAnswer {
     /// Whether a request with a session has had no effect. Is set only if all nodes understand [`RedisRequest::is_trial`].
     #[prost(bool, tag = 21)]
     pub changed_nothing: bool,
+    #[prost(message, optional, boxed, tag = 23)]
+    pub used_keys: Option<Box<UsedKeys>>,
+}
+
+/// The names of keys that a connection with tracking cannot find in its commands.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct UsedKeys {
+    /// The keys that scripts have read, if `has_all_reads` is true.
+    #[prost(bytes = "bytes", repeated, tag = 1)]
+    pub read: Vec<Bytes>,
+    #[prost(bool, tag = 2)]
+    pub has_all_reads: bool,
+    /// Keys that the request has changed, and that no other request of its round has written. A remembered answer lacks them.
+    #[prost(bytes = "bytes", repeated, tag = 3)]
+    pub written: Vec<Bytes>,
 }
 
 impl RedisAnswer {
@@ -103,7 +122,8 @@ impl RedisAnswer {
         const OTHER_FIELDS_BYTES_MAX: usize = 64;
         let ending = self.ending.as_ref().map_or(0, Ending::encoded_len);
         let numbers = self.lengths.len() + self.empty_databases.len();
-        OTHER_FIELDS_BYTES_MAX + self.replies.len() + 3 * numbers + ending
+        let keys = self.used_keys.as_ref().map_or(0, |it| 8 + prost::Message::encoded_len(it));
+        OTHER_FIELDS_BYTES_MAX + self.replies.len() + 3 * numbers + ending + keys
     }
 }
 

@@ -20,7 +20,7 @@ pub use libraries::{
 };
 pub use messages::{
     Activity, Blocked, Ending, Grants, Part, PieceRequest, RedisAnswer, RedisRequest, RedisWait,
-    RedisWoken, ReplyPieces, Shape, WatchedKeys,
+    RedisWoken, ReplyPieces, Shape, UsedKeys, WatchedKeys,
 };
 pub use patch::Patch;
 pub use programs::{

@@ -9,6 +9,7 @@ use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use ringfort_listener::metrics::encoding::{Encoded, counter, gauge};
 use ringfort_node::WorkerStats;
+use ringfort_redis::tracking::TrackingStats;
 use ringfort_status::diagnostics::ProgramView;
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -37,6 +38,7 @@ pub(crate) struct RedisMetrics {
     pub(crate) connections_max: u64,
     pub(crate) blocked: u64,
     pub(crate) pubsub: PubSubMetrics,
+    pub(crate) tracking: TrackingStats,
     pub(crate) accepted: u64,
     pub(crate) refused: u64,
     /// The keys that reading commands have found and missed.
@@ -137,6 +139,7 @@ impl RedisMetrics {
         ] {
             counter(encoder, &format!("ringfort_redis_{name}"), help, value)?;
         }
+        encode_tracking(&self.tracking, encoder)?;
         encode_rounds(workers, encoder)?;
         let help = "Redis commands that were answered, by `command`";
         self.by_command(encoder, "ringfort_redis_commands", help, |counts| counts.calls)?;
@@ -158,6 +161,41 @@ impl RedisMetrics {
         }
         Ok(())
     }
+}
+
+fn encode_tracking(of: &TrackingStats, encoder: &mut DescriptorEncoder<'_>) -> Encoded {
+    for (name, help, value) in [
+        ("connections", "Redis connections that have turned CLIENT TRACKING on", of.connections),
+        ("keys", "Keys that Redis connections track, once for each connection", of.keys),
+        (
+            "bytes",
+            "Memory of the keys and prefixes that Redis connections track, and of their waiting invalidations",
+            of.bytes,
+        ),
+    ] {
+        gauge(encoder, &format!("ringfort_redis_tracking_{name}"), help, value)?;
+    }
+    for (name, help, value) in [
+        (
+            "invalidations",
+            "Invalidations of single keys that were sent to Redis connections",
+            of.invalidations,
+        ),
+        ("flushes", "Invalidations of all keys that were sent to Redis connections", of.flushes),
+        (
+            "evicted_keys",
+            "Tracked Redis keys that were invalidated to free memory, although they had not changed",
+            of.evicted,
+        ),
+        (
+            "gaps",
+            "Times that this node lost track of the changes of a Redis database, and invalidated all its tracked keys",
+            of.gaps,
+        ),
+    ] {
+        counter(encoder, &format!("ringfort_redis_tracking_{name}"), help, value)?;
+    }
+    Ok(())
 }
 
 /// The counters of this node as a leader.

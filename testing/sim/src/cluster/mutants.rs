@@ -6,6 +6,7 @@ use ringfort_engine::suite::TablesDefect;
 use ringfort_log::ReopenedLog;
 use ringfort_node::NodeGuard;
 use ringfort_raft::Guard;
+use ringfort_redis::TrackingGuard;
 
 use super::faults::Fault;
 use super::mix::SECOND;
@@ -21,6 +22,8 @@ pub enum Mutant {
     WithoutNode(NodeGuard),
     /// The node lacks a rule against gray failures.
     WithoutRule(Rule),
+    /// Client tracking lacks a guard.
+    WithoutTracking(TrackingGuard),
     /// The disk reports a sync that it did not do.
     SkipSync,
     /// The same for the files of an engine's flush.
@@ -148,6 +151,15 @@ impl Mutant {
 pub fn mutants() -> Vec<(&'static str, Mutant)> {
     use Guard as G;
     let others = [
+        (
+            "a tracked read misses a change",
+            Mutant::WithoutTracking(TrackingGuard::ReadsNoticeChanges),
+        ),
+        (
+            "a reply overtakes its invalidation",
+            Mutant::WithoutTracking(TrackingGuard::WritesAwaitTheFeed),
+        ),
+        ("caches outlast a gap", Mutant::WithoutTracking(TrackingGuard::GapsInvalidate)),
         ("a sync is skipped", Mutant::SkipSync),
         ("a failed sync is tried again", Mutant::SyncAgain),
         ("the sync of a flush is skipped", Mutant::SkipFlushSync),
@@ -290,6 +302,7 @@ pub fn try_mutant(mutant: Mutant, first: u64, seeds_max: u64, seconds: u64) -> T
             mutant: Some(mutant),
             counters: mutant.needs_counters(),
             clocks: mutant.needs_clocks(),
+            redis: matches!(mutant, Mutant::WithoutTracking(_)),
             ..RunOptions::default()
         };
         if !mutant.may_show_in(&Run::new(options)) {

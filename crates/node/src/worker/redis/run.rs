@@ -66,7 +66,7 @@ pub(super) struct Runner<'a> {
     config: &'a WorkerConfig,
     now: Monotonic,
     is_round: bool,
-    programs: ringfort_redis::Round,
+    pub(super) programs: ringfort_redis::Round,
     round: Round,
     /// The sessions of the round. A second attempt of a request must not run in the same round as the first.
     sessions: BTreeSet<u64>,

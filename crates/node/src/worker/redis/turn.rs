@@ -187,6 +187,9 @@ impl Turn<'_> {
                     other => others.push((waiting, other)),
                 }
             }
+            for (waiting, answer) in &mut requests {
+                runner.programs.report_writes(&waiting.request, answer);
+            }
         });
         self.stats.requests_in_series += in_series;
         for (waiting, ran) in others {

@@ -52,6 +52,8 @@ impl Message for RedisRequest {
             20 => bool::merge(kind, &mut self.finds_empty, buf, ctx),
             21 => bool::merge(kind, &mut self.is_trial, buf, ctx),
             22 => message::merge_repeated(kind, &mut self.libraries, buf, ctx),
+            23 => bool::merge(kind, &mut self.reports_reads, buf, ctx),
+            24 => bool::merge(kind, &mut self.reports_writes, buf, ctx),
             _ => skip_field(kind, tag, buf, ctx),
         }
     }
@@ -131,6 +133,8 @@ impl Fields for RedisRequest {
         out.number(20, self.finds_empty);
         out.number(21, self.is_trial);
         out.messages(22, &self.libraries);
+        out.number(23, self.reports_reads);
+        out.number(24, self.reports_writes);
     }
 }
 

@@ -43,6 +43,10 @@ struct RedisRequest {
     is_trial: bool,
     #[prost(message, repeated, tag = 22)]
     libraries: Vec<Library>,
+    #[prost(bool, tag = 23)]
+    reports_reads: bool,
+    #[prost(bool, tag = 24)]
+    reports_writes: bool,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -105,6 +109,8 @@ fn full_request() -> RedisRequest {
         piece: Some(PieceRequest { id: 9, number: Some(0) }),
         finds_empty: true,
         is_trial: true,
+        reports_reads: true,
+        reports_writes: true,
         libraries: vec![Library { digest: "d".into(), text: "t".into(), functions: "f".into() }],
     }
 }
@@ -143,6 +149,8 @@ fn nested(flat: redis::RedisRequest) -> RedisRequest {
         finds_empty: flat.finds_empty,
         is_trial: flat.is_trial,
         libraries: flat.libraries,
+        reports_reads: flat.reports_reads,
+        reports_writes: flat.reports_writes,
     }
 }
 

@@ -66,6 +66,9 @@ pub(super) struct Description {
     /// The command that runs, or else the last command.
     pub(super) command: &'static str,
     pub(super) status: Status,
+    /// The reply to `CLIENT GETREDIR`, and whether tracking is in the mode `BCAST`.
+    pub(super) redirection: i64,
+    pub(super) broadcasts: bool,
 }
 
 impl Description {
@@ -85,6 +88,8 @@ impl Description {
             protocol: Protocol::Resp2,
             command: "NULL",
             status: Status::default(),
+            redirection: -1,
+            broadcasts: false,
         }
     }
 
@@ -102,6 +107,12 @@ pub(super) struct Client {
     pub(super) signals: Arc<Signals>,
     /// Whether the connection's replies pass through a subscriber's mailbox.
     pub(super) has_mailbox: Cell<bool>,
+    /// Whether the connection can get invalidations.
+    pub(super) is_enrolled: Cell<bool>,
+    /// Whether the connection has invalidations that its sender has not looked at.
+    pub(super) has_due_mail: Cell<bool>,
+    /// Whether a reply is on its way to the socket, so that invalidations have to wait.
+    pub(super) has_open_reply: Cell<bool>,
     /// The connection answers what it has begun, and closes.
     pub(super) must_close: Cell<bool>,
     /// Whether the cluster was the primary when the listener last looked at this connection.
@@ -150,6 +161,9 @@ impl Clients {
             id,
             signals: Arc::default(),
             has_mailbox: Cell::default(),
+            is_enrolled: Cell::default(),
+            has_due_mail: Cell::default(),
+            has_open_reply: Cell::default(),
             must_close: Cell::default(),
             is_on_primary: Cell::default(),
         });

@@ -100,6 +100,10 @@ impl HttpBlocks {
                 });
             }
         }
+        let tracking = &shell.redis().tracking;
+        if let (true, Ok(answer)) = (tracking.concerns(&request), &result) {
+            tracking.pass(tracking.with(|tracker| tracker.barrier(&request, answer))).await;
+        }
         checked(result.map_err(|refusal| shell.explained(Some(shard), refusal))?)
     }
 

@@ -14,6 +14,7 @@ use ringfort_listener::limits::ConnectionSlots;
 use ringfort_listener::log_throttle::LogThrottle;
 use ringfort_listener::{clock, connections};
 use ringfort_redis::connection::Sessions;
+use ringfort_redis::tracking::Escort;
 use ringfort_tls::Acceptor;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -28,7 +29,7 @@ use super::login::Login;
 use super::pubsub::relay;
 use super::session::Session;
 use super::socket::{Overdraft, Reader, Socket, Writer};
-use super::{census, commands, sentinels};
+use super::{census, commands, sentinels, tracking};
 use crate::phase::{Phase, reached};
 use crate::services::handles::{CommandHandles, HasRedis, Shards, Watches};
 
@@ -95,6 +96,7 @@ pub(crate) async fn serve(
             Err(error) => tracing::warn!(%error, "other nodes cannot name this node as a Sentinel"),
         }
         tasks.spawn_local(relay::run(Rc::clone(shell)));
+        tasks.spawn_local(tracking::feeds::run(Rc::clone(shell)));
         tasks.spawn_local(sentinels::collect(Rc::clone(shell)));
         tasks.spawn_local(commands::announce_losses(Rc::clone(shell)));
         tasks.spawn_local(census::run(Rc::clone(shell), Rc::clone(&service.leaders)));
@@ -198,6 +200,7 @@ impl<S: CommandHandles + Shards, B: Serving> Service<S, B> {
                 releases: &self.releases,
                 client: &listed.client,
                 has_last_reply: false.into(),
+                escort: Escort::new(listed.client.id).into(),
             }
             .run(&mut socket)
             .await?;

@@ -9,6 +9,7 @@
 //! | `leader` | its requests to the leader of a database |
 //! | `outbox` | its messages, if it is a subscriber |
 //! | `pubsub` | the subscribers of the node |
+//! | `tracking` | the invalidations of `CLIENT TRACKING` |
 //! | `activity`, `slow_log` | what its requests have done, for figures and logs |
 //! | `census`, `keyspace` | the numbers of keys for `INFO` |
 //! | `state`, `clients` | what all workers share, and the open connections of one worker |
@@ -38,4 +39,5 @@ mod signal;
 mod slow_log;
 mod socket;
 pub(crate) mod state;
+mod tracking;
 mod turns;

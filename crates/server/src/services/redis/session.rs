@@ -6,22 +6,24 @@ use std::io;
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::task::Poll;
 use std::time::Duration;
 
 use ringfort_api::Serving;
 use ringfort_listener::clock;
 use ringfort_redis::Reply;
 use ringfort_redis::connection::{self, Action, Connection, Finished, Limits, Sessions};
-use ringfort_request::redis::{RedisRequest, RedisWait, RedisWoken};
+use ringfort_redis::tracking::Escort;
+use ringfort_request::redis::{RedisAnswer, RedisRequest, RedisWait, RedisWoken};
 use ringfort_request::{Code, Refusal};
 use ringfort_types::{FeatureLevel, Monotonic};
 use tokio::sync::Notify;
+use tokio::task::unconstrained;
 use tokio::time::{sleep, timeout};
 
 use super::clients::Client;
 use super::leader::{AttemptTimes, Leaders};
 use super::socket::{MEMORY_PAUSE, Socket};
+use super::tracking::sender;
 use super::{activity, commands, outbox};
 use crate::services::handles::{CommandHandles, Shards};
 
@@ -39,6 +41,7 @@ pub(super) struct Session<'a, S, B> {
     pub(super) client: &'a Client,
     /// Whether the client has got a reply since the node began to stop.
     pub(super) has_last_reply: Cell<bool>,
+    pub(super) escort: RefCell<Escort>,
 }
 
 impl<S: CommandHandles + Shards, B: Serving> Session<'_, S, B> {
@@ -46,13 +49,31 @@ impl<S: CommandHandles + Shards, B: Serving> Session<'_, S, B> {
     pub(super) async fn run(&self, socket: &mut Socket) -> io::Result<()> {
         let writer = Rc::clone(&socket.writer);
         let mut serving = pin!(self.serve(socket));
-        let mut sending = pin!(outbox::run(self.shell, self.client, writer));
-        // Only these two futures change whether the connection has a mailbox.
-        let result = poll_fn(|context| match serving.as_mut().poll(context) {
-            Poll::Pending if self.client.has_mailbox.get() => sending.as_mut().poll(context),
-            served => served,
+        let mut sending = pin!(outbox::run(self.shell, self.client, Rc::clone(&writer)));
+        // A turn has to hand its invalidations to the socket, unless the socket is full.
+        let mut invalidating = pin!(unconstrained(sender::run(self.shell, self.client, writer)));
+        let (client, tracking, mut is_first) = (self.client, &self.shell.redis().tracking, true);
+        // Only `serving` and `sending` change whether the connection has a mailbox.
+        let result = poll_fn(|context| {
+            let (mut result, mut turn) = (serving.as_mut().poll(context), None);
+            // The first poll lets the signal wake this task, because another connection may enrol this one at any time.
+            if result.is_pending() && (std::mem::take(&mut is_first) || client.is_enrolled.get()) {
+                if pin!(client.signals.invalidated.wait()).poll(context).is_ready() {
+                    turn = tracking.with(|tracker| tracker.begin_turn(client.id));
+                    client.has_due_mail.set(true);
+                }
+                result = invalidating.as_mut().poll(context);
+            }
+            if result.is_pending() && client.has_mailbox.get() {
+                result = sending.as_mut().poll(context);
+            }
+            turn.into_iter().for_each(|turn| tracking.end_turn(turn));
+            result
         })
         .await;
+        if client.is_enrolled.get() {
+            tracking.leave(client.id);
+        }
         if self.client.has_mailbox.get() {
             self.shell.redis().broker.subscribers().leave(self.client.id);
         }
@@ -88,8 +109,12 @@ impl<S: CommandHandles + Shards, B: Serving> Session<'_, S, B> {
                 |key: &[u8]| broker.subscribers().receivers(key, &mut work.borrow_mut());
             let action = connection.poll(now, &mut self.sessions.borrow_mut(), &receivers);
             self.count_finished(connection, now, &mut request_time);
+            if connection.client.tracking.is_some() {
+                Box::pin(self.await_feed(connection)).await;
+            }
             let defers = matches!(action, Action::Send { .. })
                 && !self.client.has_mailbox.get()
+                && !self.client.is_enrolled.get()
                 && connection.only_confirms_block();
             let has_output = !defers && !connection.output().is_empty();
             if !defers {
@@ -196,7 +221,11 @@ impl<S: CommandHandles + Shards, B: Serving> Session<'_, S, B> {
         times: AttemptTimes,
     ) -> Duration {
         socket.count_arrived(connection, 0);
-        let login = &self.client.login;
+        let (login, tracking) = (&self.client.login, &self.shell.redis().tracking);
+        let tracks = connection.client.tracking.is_some();
+        if tracks {
+            tracking.with(|tracker| self.escort.borrow_mut().begin(tracker, &request));
+        }
         let (mut result, mut now) = self.leaders.send(login, &request, times).await;
         let bytes = result.as_ref().map_or(0, |answer| answer.replies.len());
         // The size of a reply is not known in advance. So a read is repeated when there is memory for its reply.
@@ -218,11 +247,39 @@ impl<S: CommandHandles + Shards, B: Serving> Session<'_, S, B> {
             let client = || (login.actor(), [own.address.to_string(), own.name.clone()]);
             activity::record(self.shell, &request, answer, client);
         }
+        if tracks || tracking.concerns(&request) {
+            Box::pin(self.await_invalidations(connection, &request, result.as_ref().ok())).await;
+            now = clock::now();
+        }
         // The connection reuses the programs if it has their only reference.
         drop(request);
         connection.handle_answer(now, &mut self.sessions.borrow_mut(), result);
         self.hasten_release();
         now.since(times.arrived)
+    }
+
+    /// Waits until the node follows the changes of the keys that the connection may cache next.
+    async fn await_feed(&self, connection: &Connection) {
+        let is_ready =
+            |tracker: &mut _| self.escort.borrow().is_ready(tracker, clock::now(), connection);
+        self.shell.redis().tracking.until(is_ready).await;
+    }
+
+    /// Notes which keys an attempt has read, and waits until this node has sent the invalidations for its writes.
+    async fn await_invalidations(
+        &self,
+        connection: &Connection,
+        request: &RedisRequest,
+        answer: Option<&RedisAnswer>,
+    ) {
+        let tracking = &self.shell.redis().tracking;
+        let barrier = tracking.with(|tracker| {
+            if !tracker.has_feed(request.database) {
+                tracking.note_feed(tracker, request.database);
+            }
+            self.escort.borrow_mut().end(tracker, connection, request, answer)
+        });
+        tracking.pass(barrier).await;
     }
 
     /// Lets a blocked command wait at the leader. The input is read meanwhile, because only its end shows that the client has gone.
@@ -263,20 +320,46 @@ impl<S: CommandHandles + Shards, B: Serving> Session<'_, S, B> {
         Ok(())
     }
 
+    /// Appends the invalidations to the replies, so that a reply that is outdated already leaves together with its invalidation.
+    fn append_invalidations(&self, connection: &mut Connection) {
+        let hearing = sender::hearing(self.shell, self.client);
+        let is_redirected =
+            connection.client.tracking.as_ref().is_some_and(|it| it.redirect.is_some());
+        self.shell.redis().tracking.with(|tracker| {
+            // On another connection, an invalidation could overtake the reply.
+            if !is_redirected {
+                self.escort.borrow_mut().track(tracker);
+            }
+            tracker.take_mail(self.client.id, hearing, connection.output());
+        });
+    }
+
     /// Sends the output, or moves the output of a subscriber into its mailbox.
     async fn write(&self, socket: &mut Socket, connection: &mut Connection) -> io::Result<()> {
-        if !self.client.has_mailbox.get() {
-            return socket.write(connection).await;
+        let is_partial = connection.has_partial_reply();
+        self.client.has_open_reply.set(true);
+        if self.client.is_enrolled.get() && !is_partial {
+            self.append_invalidations(connection);
         }
-        // No write to a socket makes a long pipeline of a subscriber give way to other tasks.
-        tokio::task::consume_budget().await;
+        if self.client.has_mailbox.get() {
+            // No write to a socket makes a long pipeline of a subscriber give way to other tasks.
+            tokio::task::consume_budget().await;
+        }
         while self.client.has_mailbox.get()
             && !outbox::post(self.shell, self.client, connection.output())?
         {
             sleep(MEMORY_PAUSE).await;
             self.refresh_outdated_login(connection).await?;
         }
-        socket.write(connection).await
+        socket.write(connection).await?;
+        self.client.has_open_reply.set(is_partial);
+        if self.client.is_enrolled.get() && !is_partial {
+            self.client.has_due_mail.set(self.shell.redis().tracking.with(|tracker| {
+                self.escort.borrow_mut().track(tracker);
+                tracker.has_mail(self.client.id)
+            }));
+        }
+        Ok(())
     }
 
     /// Waits until a subscriber has got its last messages and replies.
@@ -323,6 +406,10 @@ impl<S: CommandHandles + Shards, B: Serving> Session<'_, S, B> {
         self.client.description.borrow_mut().user = login.principal();
         if self.client.has_mailbox.get() {
             self.shell.redis().broker.subscribers().update(self.client.id, &connection.client);
+        }
+        let (id, tracking) = (self.client.id, &self.shell.redis().tracking);
+        if self.client.is_enrolled.get() && tracking.with(|it| it.update(id, &connection.client)) {
+            self.client.close();
         }
     }
 

@@ -5,13 +5,14 @@ use ringfort_redis::pubsub::Peers;
 use ringfort_types::{BootId, Monotonic, NodeNumber};
 
 use super::{
-    clients, denied_events, keyspace, master, pubsub, sentinel_addresses, slow_log, turns,
+    clients, denied_events, keyspace, master, pubsub, sentinel_addresses, slow_log, tracking, turns,
 };
 use crate::options::ServerOptions;
 
 /// What the Redis listeners of all workers share.
 pub(crate) struct RedisState {
     pub(crate) broker: pubsub::Broker,
+    pub(crate) tracking: tracking::shared::Tracking,
     /// When the node has started.
     pub(super) started: Monotonic,
     pub(super) census: keyspace::Census,
@@ -34,6 +35,7 @@ impl RedisState {
         Self {
             started,
             broker: pubsub::Broker::new(Peers::new(node, random, clock::now())),
+            tracking: tracking::shared::Tracking::default(),
             census: keyspace::Census::default(),
             ids: clients::Ids::new(node, random),
             slow_log: slow_log::SlowLog::default(),

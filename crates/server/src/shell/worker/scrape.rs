@@ -100,6 +100,7 @@ pub(crate) async fn metrics(host: &Host, format: MetricsFormat) -> Result<String
         all.coordinators.transactions.push(worker.transactions);
     }
     all.redis.pubsub = host.shared.redis.broker.subscribers().metrics();
+    all.redis.tracking = host.shared.redis.tracking.with(|tracker| tracker.stats());
     all.coordinators.locks = locks::view(host).await;
     all.queues = queues::metrics(host).await;
     all.quotas = crate::services::quotas::view::with_node_counters(host).await;

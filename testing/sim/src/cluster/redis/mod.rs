@@ -2,9 +2,10 @@
 //!
 //! A connection dies with its process. A client sends a pipeline of [`Task`]s, and the [`Ledger`] checks the replies. After the faults, every
 //! Redis client has to complete one more pipeline, and the [`audit`] reads the stored keys. A [`subscriber`] checks the keyspace events.
-//! The [`scripts`] produce rare situations on purpose. In most seeds, most programs are [`long`].
+//! Further clients keep [`caches`]. The [`scripts`] produce rare situations on purpose. In most seeds, most programs are [`long`].
 
 mod audit;
+mod caches;
 mod database;
 mod deliveries;
 mod edits;
@@ -39,6 +40,7 @@ use ringfort_request::redis::{Events, keys};
 use ringfort_sim_random::Random;
 use ringfort_types::FeatureLevel;
 
+use self::caches::Caches;
 pub(super) use self::database::{Database, Seen, sent_refill};
 pub(super) use self::edits::{is_long_string, sent_edit};
 use self::ledger::{Floors, Ledger};
@@ -59,6 +61,8 @@ use super::{Run, jobs};
 pub(super) const FIRST: usize = jobs::FIRST + 16;
 /// The number of the subscriber.
 const SUBSCRIBER: usize = FIRST + 32;
+/// The number of all clients with caches, and of the feeds of their nodes.
+const CACHES: usize = FIRST + 33;
 /// Separates the random stream from that of the run.
 const STREAM: u64 = 0x72_6564_6973;
 /// The shortest mean pause between two pipelines of a client.
@@ -106,6 +110,7 @@ pub(super) struct Redis {
     moves_database: u32,
     ledger: Ledger,
     subscriber: Subscriber,
+    caches: Caches,
 }
 
 /// Gives a cluster tiny limits, usually keyspace events, and the newest feature level from the start.
@@ -148,10 +153,11 @@ impl Run {
             let pause = PAUSE << random.below(4);
             Member { role, socket: None, pause, pipeline: None, request: 0, is_done: false }
         });
-        for client in (FIRST..FIRST + Role::CLIENTS.len()).chain([SUBSCRIBER]) {
+        for client in (FIRST..FIRST + Role::CLIENTS.len()).chain([SUBSCRIBER, CACHES]) {
             self.queue.push(self.now, Event::Client { client, wake: Wake::Think });
         }
         self.clients.redis = Some(Redis {
+            caches: Caches::new(Random::new(random.next_u64())),
             random,
             members: members.into(),
             sessions: BTreeMap::new(),
@@ -172,6 +178,7 @@ impl Run {
 
     /// Ends the clients, and compares the stored keys with their replies.
     pub(super) fn check_redis(&mut self) -> Result<(), Violation> {
+        self.check_caches()?;
         let Some(Redis { ledger, subscriber, .. }) = self.clients.redis.take() else {
             return Ok(());
         };
@@ -185,6 +192,18 @@ impl Run {
         self.check_subscriber(subscriber, &database)
     }
 
+    /// Lets the clients read their cached keys again, and waits until they have dropped the stale values.
+    fn check_caches(&mut self) -> Result<(), Violation> {
+        let (earliest, deadline) = (self.now + 2 * SECOND, self.now + 30 * SECOND);
+        while let Some(fresh) = self.clients.redis.as_ref().map(|it| it.caches.are_fresh()) {
+            if self.now >= deadline || self.now >= earliest && fresh.is_ok() {
+                return fresh;
+            }
+            self.idle(caches::PAUSE)?;
+        }
+        Ok(())
+    }
+
     /// Handles a timer of a client, or the reply to one of its requests.
     pub(super) fn handle_redis_event(
         &mut self,
@@ -196,6 +215,15 @@ impl Run {
         if client == SUBSCRIBER {
             let result = self.poll_subscriber(&mut redis.subscriber);
             self.wake_after(client, subscriber::PAUSE);
+            self.clients.redis = Some(redis);
+            return result;
+        }
+        if client == CACHES {
+            match wake {
+                Wake::GiveUp(request) => redis.caches.handle_reply(self.now, request, reply),
+                _ => self.wake_after(client, caches::PAUSE),
+            }
+            let result = self.poll_caches(&mut redis.caches, client);
             self.clients.redis = Some(redis);
             return result;
         }

@@ -17,7 +17,7 @@ use crate::cluster::observed_engine::FAILING_READ;
 use crate::cluster::report::Count;
 use crate::cluster::script::TIMEOUT;
 use crate::cluster::sizes::Size;
-use crate::cluster::{Mutant, Outcome, RunOptions, Totals, mutants, run};
+use crate::cluster::{Mutant, Outcome, RunOptions, Totals, mutants, run, try_mutant};
 
 fn run_seed(seed: u64, without: Option<NodeGuard>) -> Outcome {
     run(RunOptions {
@@ -40,6 +40,7 @@ fn redis_commands_keep_their_promises_under_faults() {
         Count::RedisHangUps,
         Count::RedisDeliveries,
         Count::RedisEvents,
+        Count::RedisInvalidations,
         Count::RedisScripts,
         Count::RedisPatches,
         Count::RedisWriteBacks,
@@ -67,6 +68,16 @@ fn random_runs_notice_overtaken_writes_and_leaked_pages() {
             caught.as_ref().is_some_and(|it| it.name.starts_with("redis_")),
             "{guard:?}: {caught:?}"
         );
+    }
+}
+
+#[test]
+fn random_runs_notice_stale_caches() {
+    use ringfort_redis::TrackingGuard as G;
+    for guard in [G::ReadsNoticeChanges, G::WritesAwaitTheFeed, G::GapsInvalidate] {
+        let caught = try_mutant(Mutant::WithoutTracking(guard), 0, 100, 6).caught;
+        let is_stale = caught.as_ref().is_some_and(|(_, it)| it.name.starts_with("redis_caches"));
+        assert!(is_stale, "{guard:?}: {caught:?}");
     }
 }
 

@@ -125,6 +125,8 @@ counts! {
     RedisDeliveries = "redis_deliveries",
     /// Keyspace events that the subscriber has got.
     RedisEvents = "redis_events",
+    /// Values that Redis clients have dropped from their caches.
+    RedisInvalidations = "redis_invalidations",
     /// Runs of long Redis programs.
     LongRuns = "redis_long_runs",
     /// Long programs that were killed, or found no room.

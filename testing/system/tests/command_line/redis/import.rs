@@ -19,17 +19,21 @@ const GROUPS: &str = "XADD jobs 1 a b\nXADD jobs 2 a b\nXADD jobs 3 a b\nXADD jo
     XREADGROUP GROUP workers ann COUNT 4 STREAMS jobs >\nXCLAIM jobs workers bo 0 4 IDLE 3700000 RETRYCOUNT 7
     XTRIM jobs MAXLEN 4\nXDEL jobs 3";
 
-struct Valkey {
+pub(super) struct Valkey {
     _process: Process,
-    port: u16,
+    pub(super) port: u16,
 }
 
 impl Valkey {
     fn start(shell: &Shell<'_>, options: &str) -> Self {
+        Self::start_in(shell.home, options)
+    }
+
+    pub(super) fn start_in(home: &std::path::Path, options: &str) -> Self {
         let (port, mut command) = (free_ports(1).unwrap()[0], Command::new("valkey-server"));
         command.args(["--bind", "127.0.0.1", "--save", "", "--port", &port.to_string()]);
-        command.args(options.split_whitespace()).current_dir(shell.home);
-        let process = Process::start(command, &shell.home.join(format!("{port}.log"))).unwrap();
+        command.args(options.split_whitespace()).current_dir(home);
+        let process = Process::start(command, &home.join(format!("{port}.log"))).unwrap();
         until("Valkey", || process.log_text().contains("Ready to accept"));
         Self { _process: process, port }
     }

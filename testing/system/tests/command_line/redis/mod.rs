@@ -25,6 +25,7 @@ mod situations;
 mod stops;
 mod support;
 mod tools;
+mod tracking;
 
 use anyhow::Result;
 use ringfort_testkit::RedisClient;
@@ -45,7 +46,7 @@ fn a_node_answers_the_commands_about_connections_and_settings() -> Result<()> {
         ("HELLO 3 SETNAME first", "%7 $6 server $5 redis $7 version $5 7.2.0 $5 proto :3 "),
         ("CLIENT GETNAME", "$5 first"),
         ("CLIENT SETINFO lib-name test", "+OK"),
-        ("CLIENT TRACKING on", "-ERR unknown subcommand 'tracking'"),
+        ("CLIENT PAUSE 1", "-ERR unknown subcommand 'pause'"),
         ("CONFIG GET DATA*", "%1 $9 databases $3 256"),
         ("CONFIG SET save 1", "-ERR Unknown option or number of arguments for CONFIG SET - 'save'"),
         ("COMMAND INFO get nothing", "*2 *10 $3 get :2 ~1 +readonly :1 :1 :1 ~0 ~0 ~0 ~0 _"),

@@ -76,6 +76,27 @@ fn subscribe(
     Ok(ada)
 }
 
+/// A connection with tracking cannot reach another user, hears only of its own keys, and drops its cache when its grants change.
+fn track(server: &Server, root: &mut RedisClient, port: u16, tls: &ClientTls) -> Result<()> {
+    let mut ada = RedisClient::connect(port, Some(tls))?;
+    let redirect = format!("CLIENT TRACKING ON REDIRECT {}", &root.call("CLIENT ID")?[1..]);
+    expect(
+        &mut ada,
+        &[
+            ("HELLO 3", "%7"),
+            (&redirect, "-ERR The client ID"),
+            ("CLIENT TRACKING ON BCAST", "+OK"),
+        ],
+    )?;
+    expect(root, &[("MSET other 1 ada 1", "+OK")])?;
+    assert_eq!(ada.reply()?, ">2 $10 invalidate *1 $3 ada");
+    grant(server, r#""write""#)?;
+    assert_eq!(ada.reply()?, ">2 $10 invalidate _");
+    expect(root, &[("SET ada 1", "+OK")])?;
+    expect(&mut ada, &[("PING", "+PONG")])?;
+    grant(server, r#""read", "write""#)
+}
+
 #[test]
 fn roles_apply_to_open_connections_and_a_revocation_closes_them() -> Result<()> {
     let home = tempfile::tempdir()?;
@@ -123,6 +144,7 @@ fn roles_apply_to_open_connections_and_a_revocation_closes_them() -> Result<()> 
     assert_eq!(RedisClient::connect(port, Some(&certified))?.call("ACL WHOAMI")?, "$3 ada");
     assert_begins(&RedisClient::connect(port, None)?.call("PING")?, "-ERR this port uses TLS");
 
+    track(&server, &mut root, port, &certified)?;
     let mut subscriber = subscribe(&server, &mut root, port, &certified)?;
     grant(&server, r#""read""#)?;
     assert_begins(&ada.call("SET ada 2")?, "-NOPERM ");

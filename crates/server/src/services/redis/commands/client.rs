@@ -3,19 +3,21 @@
 use bytes::Bytes;
 use ringfort_auth::Verb;
 use ringfort_auth::audit::Attempt;
-use ringfort_redis::{Error, Reply, Result};
+use ringfort_redis::tracking::Options;
+use ringfort_redis::{Error, Reply, Result, connection};
 
 use super::arguments::{self, lower, unsupported};
-use super::other_nodes;
 use super::this_node::{failed, id, kill_here, line, listed};
+use super::{other_nodes, tracking};
 use crate::services::handles::{HasRedis, Members, Workers};
 use crate::services::redis::clients::{Client, Description, Ids};
 
-const SUPPORTED: &str = "GETNAME, ID, INFO, KILL, LIST, SETINFO and SETNAME";
+const SUPPORTED: &str =
+    "CACHING, GETNAME, GETREDIR, ID, INFO, KILL, LIST, SETINFO, SETNAME, TRACKING and TRACKINGINFO";
 
 pub(super) async fn run(
     shell: &(impl HasRedis + Workers + Members),
-    client: &Client,
+    (client, state): (&Client, &mut connection::Client),
     arguments: &[Bytes],
 ) -> Result<Reply> {
     let own = &client.description;
@@ -46,9 +48,19 @@ pub(super) async fn run(
             }
         }
         ("kill", [_, ..]) => kill(shell, client, arguments).await.map(Reply::count),
-        (name @ ("id" | "info" | "getname" | "setname" | "setinfo" | "kill"), _) => {
-            Err(Error::arity(&format!("client|{name}")))
+        ("tracking", words) => tracking::run(shell, (client, state), words).await,
+        // With tracking on, the connection answers this command itself, unless the command is in a block.
+        ("caching", words) => Options::mark(state.tracking.as_deref_mut(), words, true),
+        ("getredir", []) => Ok(Reply::Integer(Options::redirection(state.tracking.as_deref()))),
+        ("trackinginfo", []) => {
+            let is_broken = shell.redis().tracking.with(|tracker| tracker.is_broken(client.id));
+            Ok(Options::describe(state.tracking.as_deref(), is_broken))
         }
+        (
+            name @ ("getredir" | "trackinginfo" | "id" | "info" | "getname" | "setname" | "setinfo"
+            | "kill"),
+            _,
+        ) => Err(Error::arity(&format!("client|{name}"))),
         (name, _) => Err(unsupported("CLIENT", name, SUPPORTED)),
     }
 }

@@ -53,6 +53,7 @@ pub(super) async fn info<S: HasRedis + HasMirror + Workers>(
     });
     evicted += quotas.iter().map(|it| it.evicted_keys).sum::<u64>();
     metrics.pubsub = shell.redis().broker.subscribers().metrics();
+    metrics.tracking = shell.redis().tracking.with(|tracker| tracker.stats());
     let names = |name: &str| arguments.iter().any(|it| it.eq_ignore_ascii_case(name.as_bytes()));
     let is_wanted = |section: &str| {
         let is_default = section != "Commandstats" && (arguments.is_empty() || names("default"));
@@ -102,8 +103,9 @@ fn server(shell: &impl HasRedis, client: &Client) -> String {
 fn clients(metrics: &RedisMetrics) -> String {
     let RedisMetrics { connections, connections_max, blocked, pubsub, .. } = metrics;
     format!(
-        "connected_clients:{connections}\nmaxclients:{connections_max}\nblocked_clients:{blocked}\npubsub_clients:{}\n",
-        pubsub.subscribers
+        "connected_clients:{connections}\nmaxclients:{connections_max}\nblocked_clients:{blocked}\npubsub_clients:{}\n\
+         tracking_clients:{}\n",
+        pubsub.subscribers, metrics.tracking.connections
     )
 }
 
@@ -160,7 +162,8 @@ fn stats(metrics: &RedisMetrics, evicted: u64, expired: u64) -> String {
         "total_connections_received:{accepted}\ntotal_commands_processed:{calls}\nrejected_connections:{refused}\n\
          total_net_input_bytes:{input_bytes}\ntotal_net_output_bytes:{output_bytes}\nexpired_keys:{expired}\nevicted_keys:{evicted}\n\
          keyspace_hits:{hits}\nkeyspace_misses:{misses}\npubsub_channels:{channels}\npubsub_patterns:{patterns}\n\
-         pubsubshard_channels:{shard_channels}\ntotal_error_replies:{errors}\n"
+         pubsubshard_channels:{shard_channels}\ntracking_total_items:{}\ntracking_total_prefixes:{}\ntotal_error_replies:{errors}\n",
+        metrics.tracking.keys, metrics.tracking.prefixes
     )
 }
 

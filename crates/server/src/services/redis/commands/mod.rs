@@ -11,6 +11,7 @@ mod sentinel;
 mod stranded;
 mod table;
 mod this_node;
+mod tracking;
 
 use bytes::Bytes;
 use ringfort_auth::Verb;
@@ -37,7 +38,7 @@ pub(super) async fn run(
     match command.name {
         "acl" => acl(client, arguments),
         "auth" => hello::auth(authenticator, client, arguments).await,
-        "client" => client::run(shell, client, arguments).await,
+        "client" => client::run(shell, (client, state), arguments).await,
         "command" => table::run(arguments),
         "config" => config::run(shell, client, state.database, arguments).await,
         "hello" => {
@@ -54,6 +55,7 @@ pub(super) async fn run(
         }
         "reset" => {
             state.subscriptions = 0;
+            tracking::configure(shell, (client, state), None)?;
             Ok(hello::reset(client))
         }
         "role" => Ok(sentinel::role(shell)),

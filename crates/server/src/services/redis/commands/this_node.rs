@@ -125,7 +125,8 @@ pub(super) fn failed(refusal: &Refusal) -> Error {
 
 pub(super) fn line(shell: &impl HasRedis, of: &Description) -> String {
     let Description { id, address, local_address, name, database, command, .. } = of;
-    let Description { library_name, library_version, .. } = of;
+    let Description { library_name, library_version, redirection, broadcasts, .. } = of;
+    let is_broken = *redirection > 0 && shell.redis().tracking.with(|it| it.is_broken(*id));
     let [age, idle] = [of.opened, of.active].map(|time| clock::now().since(time).as_secs());
     let protocol = if of.protocol == Protocol::Resp3 { 3 } else { 2 };
     // The name of a provider's user can have any characters.
@@ -136,8 +137,14 @@ pub(super) fn line(shell: &impl HasRedis, of: &Description) -> String {
     drop(subscribers);
     let Status { is_blocked, queued, watched, input_bytes, free_input_bytes, .. } = of.status;
     let Status { command_bytes, output_bytes, bytes, .. } = of.status;
-    let flags =
-        [('P', channels + patterns + sharded > 0), ('x', queued.is_some()), ('b', is_blocked)];
+    let flags = [
+        ('P', channels + patterns + sharded > 0),
+        ('x', queued.is_some()),
+        ('b', is_blocked),
+        ('t', *redirection >= 0),
+        ('R', is_broken),
+        ('B', *broadcasts),
+    ];
     let flags: String = flags.iter().filter_map(|(flag, is_set)| is_set.then_some(flag)).collect();
     let flags = if flags.is_empty() { "N" } else { &flags };
     let (queued, total_bytes) =
@@ -146,6 +153,6 @@ pub(super) fn line(shell: &impl HasRedis, of: &Description) -> String {
         "id={id} addr={address} laddr={local_address} name={name} age={age} idle={idle} flags={flags} db={database} sub={channels} \
          psub={patterns} ssub={sharded} multi={queued} watch={watched} qbuf={input_bytes} qbuf-free={free_input_bytes} argv-mem={command_bytes} \
          obl={output_bytes} oll={letters} omem={mailbox_bytes} tot-mem={total_bytes} \
-         cmd={command} user={user} redir=-1 resp={protocol} lib-name={library_name} lib-ver={library_version}\n"
+         cmd={command} user={user} redir={redirection} resp={protocol} lib-name={library_name} lib-ver={library_version}\n"
     )
 }

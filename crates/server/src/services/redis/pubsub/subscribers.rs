@@ -34,6 +34,8 @@ pub(crate) struct Signals {
     pub(crate) wake: Signal,
     /// The connection's mailbox is not empty.
     pub(crate) mail: Signal,
+    /// The connection has invalidations.
+    pub(crate) invalidated: Signal,
 }
 
 #[derive(Default)]

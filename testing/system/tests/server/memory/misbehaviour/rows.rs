@@ -50,6 +50,10 @@ pub(super) const ROWS: &[Row] = &[
     ("redis-stalled-subscribers", 300, Stalls, || {
         redis(&["HELLO 3", "SUBSCRIBE news", &format!("PUBLISH news {}", "x".repeat(200_000))])
     }),
+    ("redis-tracked-keys", 300, Stays, || {
+        let names = String::from_iter((0..2000).map(|it| format!(" {it:0100}")));
+        redis(&["HELLO 3", "CLIENT TRACKING ON", &format!("EXISTS{names}")])
+    }),
     ("http-idle-after-put", MANY, Stays, || put(60_000)),
     ("http-half-head", MANY, Stays, || {
         format!("GET /v1/kv/page HTTP/1.1\r\nCookie: {}", "x".repeat(90_000)).into()

@@ -1,0 +1,189 @@
+//! `CLIENT TRACKING` on real nodes.
+
+use std::time::{Duration, Instant};
+
+use anyhow::Result;
+use ringfort_testkit::{RedisClient, wait_until};
+
+use super::import::Valkey;
+use super::support::{
+    TIMEOUT, assert_begins, connect, expect, load_function, metric, pipeline, send_script, start,
+    start_three,
+};
+
+const ALL_KEYS: &str = ">2 $10 invalidate _";
+
+/// Each line has the number of a connection, and a command. `@` stands for the id of connection 2.
+const COMPARED: &str = include_str!("tracking.txt");
+
+fn invalidation(key: &str) -> String {
+    format!(">2 $10 invalidate *1 ${} {key}", key.len())
+}
+
+fn tracking(port: u16, options: &str) -> Result<RedisClient> {
+    let [mut client] = connect([port])?;
+    expect(&mut client, &[("HELLO 3", "%7"), (&format!("CLIENT TRACKING {options}"), "+OK")])?;
+    Ok(client)
+}
+
+/// Everything that arrives before the reply to `PING`.
+fn pushes(client: &mut RedisClient) -> Result<Vec<String>> {
+    client.send("PING end\r\n")?;
+    let replies = std::iter::repeat_with(|| client.reply());
+    replies.take_while(|reply| !reply.as_ref().is_ok_and(|it| it.ends_with("$3 end"))).collect()
+}
+
+/// What three connections get for each line. Redis sends the invalidation of a connection's own write after the reply.
+fn transcript(port: u16) -> Result<Vec<String>> {
+    let mut clients = connect([port; 3])?;
+    let id = clients[2].call("CLIENT ID")?.split_off(1);
+    let mut lines = Vec::new();
+    for line in COMPARED.lines() {
+        let (number, command) =
+            (usize::from(line.as_bytes()[0] - b'0'), line[2..].replace('@', &id));
+        clients[number].send(&format!("{}\r\n", command.replace(';', "\r\n")))?;
+        for number in [number, (number + 1) % 3, (number + 2) % 3] {
+            let mut all = pushes(&mut clients[number])?;
+            all.retain(|reply| !reply.starts_with("%7"));
+            all.sort();
+            lines.push(format!("{line}: {number} gets {all:?}").replace(&format!(":{id}"), ":@"));
+        }
+    }
+    Ok(lines)
+}
+
+#[test]
+#[ignore = "needs valkey-server"]
+fn the_replies_and_invalidations_are_those_of_valkey() -> Result<()> {
+    let ((_server, port), home) = (start(|options| options)?, tempfile::tempdir()?);
+    let valkey = Valkey::start_in(home.path(), "");
+    load_function(&mut connect([port])?[0], "1")?;
+    let pairs = transcript(port)?.into_iter().zip(transcript(valkey.port)?);
+    let differences = Vec::from_iter(pairs.filter(|(own, other)| own != other));
+    assert!(differences.is_empty(), "{differences:#?}");
+    Ok(())
+}
+
+#[test]
+fn every_kind_of_change_invalidates_and_a_reply_follows_the_invalidations_of_its_write()
+-> Result<()> {
+    let (server, port) = start(|options| options.set("server.workers", "2"))?;
+    let ([mut writer], mut reader) = (connect([port])?, tracking(port, "ON")?);
+    load_function(&mut writer, "redis.call('get','computed')")?;
+    for round in 0..100 {
+        reader.call("GET k")?;
+        writer.call(&format!("SET k {round}"))?;
+        assert_eq!(pushes(&mut reader)?, [invalidation("k")]);
+    }
+    reader.call("GET k")?;
+    assert_eq!((reader.call("DEL k")?, reader.reply()?), (invalidation("k"), ":1".into()));
+    for (read, write, key) in [
+        ("FCALL probe 0", "SET computed 1", "computed"),
+        ("GET copy", "COPY computed copy", "copy"),
+        ("GET copy", "FLUSHALL", "copy"),
+    ] {
+        reader.call(read)?;
+        writer.call(write)?;
+        assert_eq!(pushes(&mut reader)?, [invalidation(key)], "{write}");
+    }
+    for (write, key) in [("SET lease 1 PX 300", "lease"), ("HSETEX h PX 300 FIELDS 1 f 1", "h")] {
+        reader.call(&format!("EXISTS {key}"))?;
+        writer.call(write)?;
+        assert_eq!(reader.reply()?, invalidation(key));
+        // On a slow machine, the key may have expired already.
+        if reader.call(&format!("EXISTS {key}"))? == ":1" {
+            assert_eq!(reader.reply()?, invalidation(key));
+        }
+    }
+    pushes(&mut reader)?;
+    pipeline(&mut reader, "GET native\r\nBLPOP jobs 0\r\n", 1)?;
+    server.client().put("%7Bredis0%7D%2Fnative", b"1")?;
+    assert_eq!(reader.reply()?, invalidation("native"));
+    assert!(writer.call("CLIENT LIST")?.contains(" flags=bt "));
+    assert_eq!(metric(&server, "ringfort_redis_tracking_connections")?, 1);
+    writer.call("RPUSH jobs 1")?;
+    reader.reply()?;
+    expect(&mut reader, &[("RESET", "+RESET"), ("CLIENT GETREDIR", ":-1")])?;
+    assert_eq!(metric(&server, "ringfort_redis_tracking_bytes")? >> 10, 0);
+    Ok(())
+}
+
+#[test]
+fn an_invalidation_waits_for_the_end_of_a_large_reply_and_delays_no_writer() -> Result<()> {
+    let (_server, port) = start(|options| options)?;
+    let ([mut writer], mut reader) = (connect([port])?, tracking(port, "ON")?);
+    load_function(&mut writer, "1")?;
+    expect(&mut writer, &[("SETRANGE large 999999 x", ":1000000")])?;
+    reader.call("GET k")?;
+    send_script(
+        &mut reader,
+        "local all = {} for i = 1, 40 do all[i] = redis.call('get', 'large') end return all",
+    )?;
+    wait_until("the first piece", TIMEOUT, || {
+        let info = writer.call("INFO stats")?;
+        let sent =
+            info.lines().find_map(|it| it.strip_prefix("total_net_output_bytes:")?.parse().ok());
+        Ok((sent > Some(1_000_000)).then_some(()))
+    })?;
+    expect(&mut writer, &[("MSET k 1 large 1", "+OK")])?;
+    assert_eq!(reader.reply()?.len(), "*40".len() + 40 * " $1000000 ".len() + 40_000_000);
+    assert_eq!(pushes(&mut reader)?, ["k", "large"].map(invalidation));
+    Ok(())
+}
+
+#[test]
+fn a_write_through_another_node_invalidates_and_a_node_without_a_majority_invalidates_everything()
+-> Result<()> {
+    let (mut cluster, ports) = start_three()?;
+    let ([mut writer], mut reader) = (connect([ports[1]])?, tracking(ports[0], "ON")?);
+    let redirect = format!("CLIENT TRACKING ON REDIRECT {}", &writer.call("CLIENT ID")?[1..]);
+    assert_begins(
+        &reader.call(&redirect)?,
+        "-ERR The client ID you want redirect to does not exist on this node",
+    );
+    reader.call("MGET k kept")?;
+    writer.call("SET k 1")?;
+    assert_eq!(reader.reply()?, invalidation("k"));
+    cluster.kill(1)?;
+    cluster.kill(2)?;
+    assert_eq!(reader.reply()?, ALL_KEYS);
+    Ok(())
+}
+
+#[test]
+#[ignore = "slow: 10,000 connections"]
+fn slow_ten_thousand_connections_fit_into_the_memory_and_are_invalidated_quickly() -> Result<()> {
+    const LIMIT: u64 = 768 << 20;
+    let (server, port) = start(|options| {
+        let options = options.with_production_sizes().set("limits.connections", "11000");
+        options.set("limits.memory_bytes", &LIMIT.to_string()).set("server.workers", "1")
+    })?;
+    let mut readers = Vec::new();
+    for number in 0..10_000 {
+        let mut reader = tracking(port, "ON")?;
+        reader.call(&format!(
+            "MGET {}",
+            Vec::from_iter((0..20).map(|it| format!("{number}:{it}"))).join(" ")
+        ))?;
+        readers.push(reader);
+    }
+    let ([mut writer], mut times) = (connect([port])?, Vec::new());
+    for (number, reader) in readers.iter_mut().enumerate().step_by(20) {
+        let began = Instant::now();
+        writer.send(&format!("SET {number}:0 1\r\n"))?;
+        assert_eq!(reader.reply()?, invalidation(&format!("{number}:0")));
+        times.push(began.elapsed());
+        writer.reply()?;
+    }
+    times.sort();
+    let info = writer.call("INFO memory")?;
+    let peak =
+        info.lines().find_map(|it| it.strip_prefix("used_memory_peak:")?.parse::<u64>().ok());
+    println!(
+        "median {:?}, peak {peak:?}, table {}",
+        times[250],
+        metric(&server, "ringfort_redis_tracking_bytes")?
+    );
+    assert!(times[250] < Duration::from_millis(10) && peak.is_some_and(|peak| peak < LIMIT));
+    Ok(())
+}

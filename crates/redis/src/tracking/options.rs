@@ -79,7 +79,9 @@ impl Options {
             }
             (true, false, false) => Mode::Broadcast,
             (true, ..) => return refuse("ERR OPTIN and OPTOUT are not compatible with BCAST"),
-            (_, true, true) => return refuse("ERR You can't use both OPTIN and OPTOUT"),
+            (_, true, true) => {
+                return refuse("ERR You can't specify both OPTIN mode and OPTOUT mode");
+            }
             _ if opts_in && was(Mode::OptOut) || opts_out && was(Mode::OptIn) => {
                 return refuse(
                     "ERR You can't switch OPTIN/OPTOUT mode before disabling tracking for this client, and then re-enabling it with a different mode.",

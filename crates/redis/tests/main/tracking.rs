@@ -359,7 +359,7 @@ fn the_largest_connection_gives_way_and_all_memory_returns() {
         node.call(1, &format!("GET {name}"));
         node.mail(1)
     });
-    let invalidated = invalidated.filter(|it| it.starts_with("key")).count() as u64;
+    let invalidated = invalidated.map(|it| it.matches("key").count() as u64).sum::<u64>();
     assert!(invalidated > 0 && invalidated + node.tracker.stats().keys == 1001);
     for id in [2, 3] {
         node.call(id, &format!("MGET {}", names(200).join(" ")));

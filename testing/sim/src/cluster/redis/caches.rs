@@ -23,10 +23,12 @@ use ringfort_request::{Expected, RequestResult};
 use ringfort_sim_random::Random;
 use ringfort_types::Monotonic;
 
+use super::audit::CLIENT;
 use super::link::{Link, Next, release};
 use super::replies::Value;
+use super::scene::Scene;
 use super::task::FIELD_LEASES;
-use crate::cluster::mix::{MILLI, about};
+use crate::cluster::mix::{MILLI, SECOND, about};
 use crate::cluster::node::{ClientRequest, Reply};
 use crate::cluster::report::{Count, Violation};
 use crate::cluster::{Mutant, Run};
@@ -445,4 +447,31 @@ impl Run {
             hosts.entry(node).or_insert_with(new).connect(id);
         }
     }
+}
+
+/// Cuts off a node whose clients have cached a counter, while the clients of other nodes go on counting. Random faults rarely last that long.
+pub(super) fn cut_off_a_node(seed: u64, mutant: Option<Mutant>) -> Result<(), Violation> {
+    let Scene { mut run, .. } = Scene::with(seed, 3, |run| run.options.mutant = mutant);
+    let (mut caches, mut next_poll, mut end) = (Caches::new(Random::new(seed)), 0, None);
+    while end.is_none_or(|end| run.now < end) {
+        if let Some((request, reply)) = run.step_or_reply()? {
+            caches.handle_reply(run.now, request, Some(reply));
+        } else if run.now >= next_poll {
+            run.poll_caches(&mut caches, CLIENT)?;
+            next_poll = run.now + PAUSE;
+        }
+        let is_chosen = |(_, host): &(&usize, &Host)| {
+            host.cachers.len() <= CLIENTS.len() / 2
+                && host.cachers.values().any(|it| OWN.iter().any(|key| it.cache.contains_key(key)))
+        };
+        if let (None, Some((&node, _))) = (end, caches.hosts.iter().find(is_chosen)) {
+            let others = (0..3).filter(|other| *other != node);
+            run.partition_for(
+                others.flat_map(|it| [(node, it), (it, node)]).collect(),
+                12 * SECOND,
+            );
+            end = Some(run.now + 12 * SECOND);
+        }
+    }
+    Ok(())
 }

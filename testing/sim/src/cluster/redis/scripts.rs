@@ -2,11 +2,12 @@
 
 use ringfort_node::NodeGuard;
 use ringfort_raft::Reads;
+use ringfort_redis::TrackingGuard;
 use ringfort_request::{Condition, Operation};
 
 use super::scene::{SHARDS, Scene, database_in};
 use super::task::{count, delete_range, key, put, txn, write};
-use super::{edits, journal_scripts, long, require};
+use super::{caches, edits, journal_scripts, long, require};
 use crate::cluster::mix::{MILLI, SECOND};
 use crate::cluster::report::Violation;
 use crate::cluster::script::TIMEOUT;
@@ -41,6 +42,9 @@ const SLOW: u64 = 100 * MILLI;
 
 /// Plays the first script that needs the guard which a mutant lacks. `None`: there is no such script.
 pub(in crate::cluster) fn play(mutant: Mutant, seed: u64) -> Option<Result<(), Violation>> {
+    if mutant == Mutant::WithoutTracking(TrackingGuard::GapsInvalidate) {
+        return Some(caches::cut_off_a_node(seed, Some(mutant)));
+    }
     let (_, play) = all().find(|(guard, _)| mutant == Mutant::WithoutNode(*guard))?;
     Some(play(seed, Some(mutant)))
 }

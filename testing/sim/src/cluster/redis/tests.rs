@@ -72,8 +72,9 @@ fn random_runs_notice_overtaken_writes_and_leaked_pages() {
 }
 
 #[test]
-fn random_runs_notice_stale_caches() {
+fn caches_go_stale_only_without_their_guards() {
     use ringfort_redis::TrackingGuard as G;
+    assert_eq!(super::caches::cut_off_a_node(0, None), Ok(()));
     for guard in [G::ReadsNoticeChanges, G::WritesAwaitTheFeed, G::GapsInvalidate] {
         let caught = try_mutant(Mutant::WithoutTracking(guard), 0, 100, 6).caught;
         let is_stale = caught.as_ref().is_some_and(|(_, it)| it.name.starts_with("redis_caches"));

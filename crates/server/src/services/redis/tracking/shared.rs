@@ -55,7 +55,7 @@ impl Tracking {
     }
 
     fn lock(&self) -> MutexGuard<'_, (Tracker, BTreeMap<u64, Arc<Signals>>)> {
-        // A panic ends the process.
+        // After a panic, at most the keys of the connection that has panicked are incomplete.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use lsm_tree::compaction::{Choice, CompactionStrategy, Leveled};
 use lsm_tree::{AbstractTree, AnyTree, SeqNo};
 
+use super::sweep::Sweep;
 use super::{directory, layout};
 
 /// Size of a file that a compaction writes on a large disk. The first level below the newest files has
@@ -92,20 +93,18 @@ impl Due {
         everything.or(level)
     }
 
-    /// The size of the files that this step rewrites. They stay on the disk until the step ends.
-    pub(super) fn bytes(&self, tree: &AnyTree) -> u64 {
-        let Self::Level(leveled) = self else { return tree.disk_space() };
-        let version = tree.current_version();
+    /// A sweep over the files that this step rewrites. `None`: the step only moves files.
+    pub(super) fn as_sweep(&self, tree: &AnyTree) -> Option<Sweep> {
+        let Self::Level(leveled) = self else { return Some(Sweep::new(tree)) };
         let Choice::Merge(input) =
-            leveled.choose(&version, tree.tree_config(), &Default::default())
+            leveled.choose(&tree.current_version(), tree.tree_config(), &Default::default())
         else {
-            return 0;
+            return None;
         };
-        let merged = version.iter_tables().filter(|file| input.table_ids.contains(&file.id()));
-        merged.map(|file| file.metadata.file_size).sum()
+        Some(Sweep::of(tree, |file| input.table_ids.contains(&file), input.dest_level))
     }
 
-    /// Does this step.
+    /// Lets the library do this step.
     pub(super) fn run(self, tree: &AnyTree, file_bytes: u64) -> lsm_tree::Result<()> {
         // Open rows keep the files that they read, so no older entry of a key is needed.
         let overwritten_before = SeqNo::MAX;

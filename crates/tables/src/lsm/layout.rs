@@ -69,6 +69,6 @@ pub(super) fn exchange(tree: &AnyTree, runs: &[Run], retired: &[Table]) -> lsm_t
 }
 
 /// Adds files as the newest run, and stores the list of all files.
-fn register(tree: &AnyTree, files: &[Table]) -> lsm_tree::Result<()> {
+pub(super) fn register(tree: &AnyTree, files: &[Table]) -> lsm_tree::Result<()> {
     tree.register_tables(files, None, None, &[], SeqNo::MAX)
 }

@@ -18,6 +18,8 @@
 //!   than 255 unmerged changes cannot be opened again. Here, [`LsmOptions::runs_max`] limits them.
 //! - A compaction opens one file of each run at once, outside the cache of descriptors. The same limit
 //!   bounds these.
+//! - Its writers need much memory for long keys and large values. Here, `writer` writes all changes, and
+//!   sweeps merge the files that have such entries.
 //! - The lengths of keys are cut to 16 bits and those of values to 32. The engine's limits are lower.
 
 mod compaction;
@@ -29,6 +31,7 @@ mod shared;
 mod sweep;
 mod tree;
 mod view;
+mod writer;
 
 use std::fs;
 use std::path::PathBuf;

@@ -6,9 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
 
 use lsm_tree::config::{CompressionPolicy, PinningPolicy};
-use lsm_tree::{
-    AbstractTree, AnyTree, Cache, CompressionType, Config, DescriptorTable, SequenceNumberCounter,
-};
+use lsm_tree::{AnyTree, Cache, CompressionType, Config, DescriptorTable, SequenceNumberCounter};
 use ringfort_engine::{SharedTableStats, TableError};
 
 use super::compaction::Limits;
@@ -111,9 +109,8 @@ impl Shared {
     /// Opens the tree of a directory, or creates an empty one.
     pub(super) fn open_tree(&self, path: &Path) -> Result<AnyTree, TableError> {
         reading(|| {
-            // The first change of a tree has number 1.
-            let sequence = SequenceNumberCounter::new(1);
-            let tree = Config::new(path, sequence.clone(), SequenceNumberCounter::default())
+            let counter = SequenceNumberCounter::default;
+            Config::new(path, counter(), counter())
                 .use_cache(Arc::clone(&self.cache))
                 .use_descriptor_table(Some(Arc::clone(&self.descriptors)))
                 .data_block_compression_policy(CompressionPolicy::all(CompressionType::Lz4))
@@ -123,11 +120,7 @@ impl Shared {
                 .filter_block_partitioning_policy(PinningPolicy::all(true))
                 .index_block_pinning_policy(PinningPolicy::disabled())
                 .filter_block_pinning_policy(PinningPolicy::disabled())
-                .open()?;
-            if let Some(newest) = tree.get_highest_persisted_seqno() {
-                sequence.fetch_max(newest + 1);
-            }
-            Ok(tree)
+                .open()
         })
     }
 

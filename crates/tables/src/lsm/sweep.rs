@@ -11,23 +11,22 @@
 //! cut is replaced by a copy of its remaining entries, its *tail*. After each step, the tree is an ordinary
 //! tree with the same rows, so an interrupted sweep needs no recovery. Files that are added during a sweep
 //! are newer than all files of the sweep, and stay as they are.
+//!
+//! A sweep can also merge the files of two levels into the lower one, in place of the library.
 
 use std::collections::{HashMap, HashSet};
-use std::fs;
 use std::ops::Bound;
-use std::sync::Arc;
 
 use lsm_tree::merge::Merger;
-use lsm_tree::table::Writer;
 use lsm_tree::{AbstractTree, AnyTree, InternalValue, Slice, Table, TableId};
 
-use super::directory;
 use super::layout::{self, Run};
+use super::writer::{PlainFiles, RunWriter};
 
 /// A sweep takes at most about this many steps. More steps need less space, but each one writes tails.
 const STEPS_MAX: u64 = 32;
-/// The size of a new file is checked each time that it has received this many bytes of entries.
-const CHECK_BYTES: usize = 64 << 10;
+
+type Entry = lsm_tree::Result<InternalValue>;
 
 /// The free space that is enough for each step of a sweep over these runs.
 pub(super) fn scratch_bytes(runs: &[Run]) -> u64 {
@@ -39,12 +38,15 @@ pub(super) fn scratch_bytes(runs: &[Run]) -> u64 {
 pub(super) struct Sweep {
     /// The files that still have to be merged.
     pending: HashSet<TableId>,
-    step_bytes_min: u64,
+    bytes: u64,
+    /// The level that receives their entries.
+    level: u8,
 }
 
 /// The plan of one step.
 pub(super) struct Step {
     cut: Slice,
+    level: u8,
     /// The pending files with keys up to the cut.
     inputs: Vec<Run>,
 }
@@ -57,10 +59,26 @@ pub(super) struct Written {
 }
 
 impl Sweep {
+    /// A sweep over all files.
     pub(super) fn new(tree: &AnyTree) -> Self {
+        Self::of(tree, |_| true, last_level(tree))
+    }
+
+    /// A sweep that merges some files into a level. With each file, it needs the older files down to that level that overlap the file.
+    pub(super) fn of(tree: &AnyTree, is_merged: impl Fn(TableId) -> bool, level: u8) -> Self {
         let runs = layout::runs(tree);
-        let pending = files(&runs).map(Table::id).collect();
-        Self { pending, step_bytes_min: total_bytes(&runs) / STEPS_MAX }
+        let merged = || files(&runs).filter(|file| is_merged(file.id()));
+        let bytes = merged().map(|file| file.metadata.file_size).sum();
+        Self { pending: merged().map(Table::id).collect(), bytes, level }
+    }
+
+    /// The size of the files that it merges.
+    pub(super) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    pub(super) fn has_only(&self, plain: &PlainFiles) -> bool {
+        self.pending.iter().all(|file| plain.contains(*file))
     }
 
     /// Plans a step that reads at most `bytes` or [`scratch_bytes`], whichever is more. Returns `None`
@@ -70,7 +88,7 @@ impl Sweep {
         for run in &mut inputs {
             run.files.retain(|file| self.pending.contains(&file.id()));
         }
-        let wanted = bytes.saturating_sub(edge_bytes(&inputs)).max(self.step_bytes_min);
+        let wanted = bytes.saturating_sub(edge_bytes(&inputs)).max(self.bytes / STEPS_MAX);
         let mut by_end: Vec<_> = files(&inputs).collect();
         by_end.sort_by_key(|file| file.metadata.key_range.max());
         let mut taken = 0;
@@ -82,7 +100,7 @@ impl Sweep {
         for run in &mut inputs {
             run.files.retain(|file| *file.metadata.key_range.min() <= cut);
         }
-        Some(Step { cut, inputs })
+        Some(Step { cut, level: self.level, inputs })
     }
 
     /// Replaces the inputs of a step with its results. The rules of [`layout::exchange`] apply.
@@ -102,7 +120,8 @@ impl Sweep {
             }
         }
         assert!(tails.is_empty(), "only one compaction of a tree runs at a time");
-        runs.push(Run { level: last_level(tree), files: merged });
+        let position = runs.partition_point(|run| run.level < self.level);
+        runs.insert(position, Run { level: self.level, files: merged });
         layout::exchange(tree, &runs, &retired)
     }
 }
@@ -114,22 +133,38 @@ impl Step {
     }
 
     /// Writes the results as files of about `file_bytes`.
-    pub(super) fn write(self, tree: &AnyTree, file_bytes: u64) -> lsm_tree::Result<Written> {
-        let head = |file: &Table| file.range(..=self.cut.clone());
+    pub(super) fn write(
+        self,
+        tree: &AnyTree,
+        plain: &PlainFiles,
+        file_bytes: u64,
+    ) -> lsm_tree::Result<Written> {
+        let write_files = |level, entries: &mut dyn Iterator<Item = Entry>| {
+            let mut writer = RunWriter::new(tree, plain, level, file_bytes, 0);
+            for entry in entries {
+                writer.write(entry?)?;
+            }
+            writer.finish()
+        };
+        let head = |file: &Table| {
+            scan(file)
+                .take_while(|entry| !entry.as_ref().is_ok_and(|it| it.key.user_key > self.cut))
+        };
         let heads = self.inputs.iter().map(|run| run.files.iter().flat_map(head));
-        // The newest entry of a key comes first. No older file remains, so deletions need no mark.
-        let mut previous = None;
-        let rows = Merger::new(heads.collect()).filter(|entry| {
+        // The newest entry of a key comes first. No older file remains below the last level, so deletions need no mark there.
+        let (mut previous, keeps_marks) = (None, self.level < last_level(tree));
+        let mut rows = Merger::new(heads.collect()).filter(|entry| {
             let Ok(entry) = entry else { return true };
             let key = &entry.key.user_key;
-            previous.replace(key.clone()).as_ref() != Some(key) && !entry.is_tombstone()
+            previous.replace(key.clone()).as_ref() != Some(key)
+                && (keeps_marks || !entry.is_tombstone())
         });
-        let merged = write_files(tree, last_level(tree), file_bytes, rows)?;
+        let merged = write_files(self.level, &mut rows)?;
         let mut tails = HashMap::new();
         for run in &self.inputs {
             for file in &run.files {
-                let tail = file.range((Bound::Excluded(self.cut.clone()), Bound::Unbounded));
-                tails.insert(file.id(), write_files(tree, run.level, file_bytes, tail)?);
+                let mut tail = file.range((Bound::Excluded(self.cut.clone()), Bound::Unbounded));
+                tails.insert(file.id(), write_files(run.level, &mut tail)?);
             }
         }
         Ok(Written { merged, tails })
@@ -160,47 +195,10 @@ fn last_level(tree: &AnyTree) -> u8 {
     tree.tree_config().level_count - 1
 }
 
-/// Writes entries with ascending keys to durable files. Each entry keeps its sequence number.
-fn write_files(
-    tree: &AnyTree,
-    level: u8,
-    file_bytes: u64,
-    entries: impl Iterator<Item = lsm_tree::Result<InternalValue>>,
-) -> lsm_tree::Result<Vec<Table>> {
-    let (config, mut entries, mut files) = (tree.tree_config(), entries.peekable(), Vec::new());
-    while entries.peek().is_some() {
-        let id = tree.get_next_table_id();
-        let path = directory::rows(&config.path, id);
-        let mut writer = Writer::new(path.clone(), id, level)?
-            .use_partitioned_index()
-            .use_partitioned_filter()
-            .use_data_block_compression(config.data_block_compression_policy[0]);
-        let mut unchecked = 0;
-        for entry in entries.by_ref() {
-            let entry = entry?;
-            unchecked += entry.key.user_key.len() + entry.value.len();
-            writer.write(entry)?;
-            if unchecked >= CHECK_BYTES {
-                unchecked = 0;
-                if fs::metadata(&path)?.len() >= file_bytes {
-                    break;
-                }
-            }
-        }
-        let (_, checksum) = writer.finish()?.expect("the file has an entry");
-        let (cache, descriptors) = (Arc::clone(&config.cache), config.descriptor_table.clone());
-        let (id, metrics) = (tree.id(), Arc::clone(tree.metrics()));
-        files.push(Table::recover(
-            path,
-            checksum,
-            0,
-            id,
-            cache,
-            descriptors,
-            false,
-            false,
-            metrics,
-        )?);
+/// The entries of a file. They displace nothing from the cache.
+fn scan(file: &Table) -> Box<dyn Iterator<Item = Entry>> {
+    match file.scan() {
+        Ok(entries) => Box::new(entries),
+        Err(error) => Box::new(std::iter::once(Err(error))),
     }
-    Ok(files)
 }

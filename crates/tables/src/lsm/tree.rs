@@ -7,23 +7,27 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock, Weak};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use lsm_tree::{AbstractTree, AnyTree, SeqNo, Slice};
+use lsm_tree::{AbstractTree, AnyTree, InternalValue, SeqNo, Slice, ValueType};
 use ringfort_engine::{
     Backlog, Change, Range, Rows, TableEntries, TableEntry, TableError, TableStats, Tables,
     TablesState,
 };
 
 use super::compaction::{Due, Limits};
-use super::directory;
 use super::entries::Entries;
 use super::guard::{guarded, io_error, reading};
 use super::shared::{BlockReads, OpenDirectory};
 use super::sweep::Sweep;
 use super::view::View;
+use super::writer::{PlainFiles, RunWriter};
+use super::{directory, layout};
 use crate::row::{STATE_KEY, encode_state, stored_key, stored_range};
 
 /// Values of less than this size are copied.
 const COPIED_BYTES: usize = 4096;
+
+/// The size of the files of a change.
+const CHANGE_FILE_BYTES: u64 = 64 << 20;
 
 /// How long a sweep waits for readers to release replaced files, and how often it checks.
 const READERS_WAIT: Duration = Duration::from_secs(1);
@@ -38,6 +42,7 @@ type FileUses = HashMap<u64, Weak<PathBuf>>;
 /// An open tree. The last user closes it, and deletes its files if the tables were removed.
 pub(super) struct LsmTree {
     tree: AnyTree,
+    plain: PlainFiles,
     view: RwLock<Arc<View>>,
     /// Held while a view is made, so that an older one never replaces a newer one.
     publishing: Mutex<()>,
@@ -61,8 +66,9 @@ impl LsmTree {
         rows: &mut dyn Iterator<Item = Change<'_>>,
     ) -> Result<Self, TableError> {
         let tree = directory.shared().open_tree(directory.path())?;
-        ingest(&tree, Some(state), rows)?;
-        Self::new(directory, tree)
+        let plain = reading(|| Ok(PlainFiles::new(&tree)))?;
+        ingest(&tree, &plain, Some(state), rows)?;
+        Self::new(directory, tree, plain)
     }
 
     /// Opens the tree in a directory.
@@ -70,13 +76,15 @@ impl LsmTree {
         directory::current_version(directory.path())?;
         directory::delete_temporary(directory.path()).map_err(|error| io_error(&error))?;
         let tree = directory.shared().open_tree(directory.path())?;
-        Self::new(directory, tree)
+        let plain = reading(|| Ok(PlainFiles::new(&tree)))?;
+        Self::new(directory, tree, plain)
     }
 
-    fn new(directory: OpenDirectory, tree: AnyTree) -> Result<Self, TableError> {
+    fn new(directory: OpenDirectory, tree: AnyTree, plain: PlainFiles) -> Result<Self, TableError> {
         let view = View::newest(&tree, directory.shared().limits)?;
         Ok(Self {
             tree,
+            plain,
             view: RwLock::new(view),
             publishing: Mutex::default(),
             replaced: Mutex::default(),
@@ -183,7 +191,8 @@ impl LsmTree {
         let result = match self.change(|| self.compact_once(choose, &mut may_sweep)) {
             // A quota or another writer has left less space than the disk had reported.
             Err(TableError::Full(_)) if may_sweep => self.change(|| {
-                self.sweep(&mut self.replaced.lock().unwrap_or_else(PoisonError::into_inner), 0)
+                let mut replaced = self.replaced.lock().unwrap_or_else(PoisonError::into_inner);
+                self.sweep(guarded(|| Ok(Sweep::new(&self.tree)))?, &mut replaced, 0)
             }),
             result => result,
         };
@@ -203,14 +212,18 @@ impl LsmTree {
         let before = files(&self.tree)?;
         let shared = self.directory.shared();
         let Some(due) = guarded(|| Ok(choose(&self.tree, shared.limits)))? else { return Ok(()) };
-        let (bytes, allowed) = (
-            guarded(|| Ok(due.bytes(&self.tree)))?,
-            self.allowed_bytes().min(shared.disk_bytes_max / 2),
-        );
+        let sweep = guarded(|| Ok(due.as_sweep(&self.tree)))?;
+        // The old files stay on the disk until the step ends.
+        let bytes = sweep.as_ref().map_or(0, Sweep::bytes);
+        let allowed = self.allowed_bytes().min(shared.disk_bytes_max / 2);
         let scratch_bytes = self.view().scratch_bytes;
         *may_sweep = bytes.min(allowed) > scratch_bytes;
         if bytes > allowed.max(scratch_bytes) {
-            return self.sweep(&mut replaced, shared.disk_bytes_max / 2);
+            let everything = guarded(|| Ok(Sweep::new(&self.tree)))?;
+            return self.sweep(everything, &mut replaced, shared.disk_bytes_max / 2);
+        }
+        if let Some(sweep) = sweep.filter(|sweep| !sweep.has_only(&self.plain)) {
+            return self.sweep(sweep, &mut replaced, shared.disk_bytes_max / 2);
         }
         self.note_files(&mut replaced)?;
         guarded(|| due.run(&self.tree, shared.limits.file_bytes))?;
@@ -227,15 +240,19 @@ impl LsmTree {
         directory::space(self.path()).free / 2
     }
 
-    /// Merges all files, in steps that exceed `step_bytes_max` only if they cannot be smaller.
-    fn sweep(&self, replaced: &mut FileUses, step_bytes_max: u64) -> Result<(), TableError> {
+    /// Merges files, in steps that exceed `step_bytes_max` only if they cannot be smaller.
+    fn sweep(
+        &self,
+        mut sweep: Sweep,
+        replaced: &mut FileUses,
+        step_bytes_max: u64,
+    ) -> Result<(), TableError> {
         let (tree, shared) = (&self.tree, self.directory.shared());
-        let mut sweep = guarded(|| Ok(Sweep::new(tree)))?;
         let step_bytes = || self.allowed_bytes().min(step_bytes_max);
         while let Some(step) = guarded(|| Ok(sweep.plan(tree, step_bytes())))? {
             self.await_readers(replaced, step.bytes())?;
             self.note_files(replaced)?;
-            let written = guarded(|| step.write(tree, shared.limits.file_bytes))?;
+            let written = guarded(|| step.write(tree, &self.plain, shared.limits.file_bytes))?;
             shared.count_written(written.bytes());
             let _adding = self.adding.lock().unwrap_or_else(PoisonError::into_inner);
             // Also a commit that fails may have replaced files, which the old view would keep.
@@ -340,14 +357,7 @@ impl Tables for LsmStore {
         }
         let state = Some(state).filter(|state| *state != self.state());
         let _adding = self.0.adding.lock().unwrap_or_else(PoisonError::into_inner);
-        let written = self.0.change(|| {
-            ingest(&self.0.tree, state, changes)?;
-            let files = files(&self.0.tree)?;
-            // The files of one change have the same number, and the newest ones the highest.
-            let added = files.values().filter(|file| file.change.is_some());
-            let newest = added.clone().map(|file| file.change).max();
-            Ok(added.filter(|file| Some(file.change) == newest).map(|file| file.bytes).sum())
-        })?;
+        let written = self.0.change(|| ingest(&self.0.tree, &self.0.plain, state, changes))?;
         self.0.directory.shared().count_written(written);
         Ok(written)
     }
@@ -419,37 +429,75 @@ fn files(tree: &AnyTree) -> Result<HashMap<u64, RowFile>, TableError> {
 
 /// Adds a sorted file with the state, if it is new, and all changes, durably and in one step. Without the
 /// state, files whose rows follow each other do not overlap, so a read visits only one of them.
+///
+/// Returns the number of bytes that were written. Only one call for a tree may run at a time.
 fn ingest(
     tree: &AnyTree,
+    plain: &PlainFiles,
     state: Option<TablesState>,
     changes: &mut dyn Iterator<Item = Change<'_>>,
-) -> Result<(), TableError> {
-    let mut ingestion = guarded(|| tree.ingestion())?;
-    if let Some(state) = state {
-        guarded(|| ingestion.write(STATE_KEY, encode_state(state)))?;
-    }
+) -> Result<u64, TableError> {
+    // The first change of a tree has number 1.
+    let change = guarded(|| Ok(tree.get_highest_persisted_seqno()))?.unwrap_or(0) + 1;
+    let mut writer = RunWriter::new(tree, plain, 0, CHANGE_FILE_BYTES, change);
+    let mut write = |key: Slice, value: Option<&[u8]>| {
+        let kind = if value.is_some() { ValueType::Value } else { ValueType::Tombstone };
+        let value = value.unwrap_or_default();
+        guarded(|| writer.write(InternalValue::from_components(key, value, 0, kind)))
+    };
     let mut previous = Slice::from(STATE_KEY);
+    if let Some(state) = state {
+        write(previous.clone(), Some(&encode_state(state)))?;
+    }
     for change in changes {
         let key = Slice::from(stored_key(change.key));
         assert!(key > previous, "changes are sorted and have no duplicates");
         previous = key.clone();
-        match change.value {
-            Some(value) => guarded(|| ingestion.write(key, value))?,
-            None => guarded(|| ingestion.write_tombstone(key))?,
-        }
+        write(key, change.value)?;
     }
-    guarded(|| ingestion.finish())?;
-    // The library keeps old versions until it is asked to forget them.
-    let forget =
-        || tree.get_version_history_lock().maintenance(&tree.tree_config().path, SeqNo::MAX);
-    guarded(forget)
+    let files = guarded(|| writer.finish())?;
+    if !files.is_empty() {
+        guarded(|| layout::register(tree, &files))?;
+    }
+    Ok(files.iter().map(|file| file.metadata.file_size).sum())
 }
 
 #[cfg(test)]
 mod tests {
+    use lsm_tree::Table;
+
     use super::*;
     use crate::LsmOptions;
     use crate::lsm::shared::Shared;
+
+    #[test]
+    fn the_indexes_in_memory_stay_small_with_long_keys() {
+        const ROWS: usize = 400;
+        let home = tempfile::tempdir().unwrap();
+        let shared = Arc::new(Shared::new(LsmOptions::default(), u64::MAX));
+        let directory = || OpenDirectory::new(&shared, &mut shared.lock(), home.path().to_owned());
+        let tree = LsmTree::create(directory(), TablesState::default(), &mut std::iter::empty());
+        let mut store = LsmStore(Arc::new(tree.unwrap()));
+        directory::complete(home.path()).unwrap();
+        for change in 1..=8 {
+            // Every other key is short.
+            let key = |row| format!("{row:04}-{change}{}", "x".repeat(row % 2 * 4000));
+            let keys = Vec::from_iter((0..ROWS).map(key));
+            let mut rows = keys.iter().map(|key| Change { key: key.as_bytes(), value: Some(b"1") });
+            store.add(TablesState::default(), &mut rows).unwrap();
+            if change == 7 {
+                drop(store);
+                store = LsmStore(Arc::new(LsmTree::open(directory()).unwrap()));
+            }
+            while store.needs_compaction() {
+                store.compact().unwrap();
+            }
+            let view = store.0.view();
+            let pinned: usize = view.files.iter().map(Table::pinned_block_index_size).sum();
+            assert!(pinned <= 4200 * (change + 1), "{pinned} bytes after change {change}");
+            assert!(view.runs < 4 && store.rows(Range::default()).count() == change * ROWS);
+        }
+    }
 
     #[test]
     fn no_leftover_is_deleted_while_the_disk_has_a_newer_list_of_files() {
@@ -462,7 +510,7 @@ mod tests {
 
         // If the last sync of a change fails, the disk has the new list, and the memory keeps the old list.
         let old = store.tree.get_version_history_lock().latest_version();
-        ingest(&store.tree, None, &mut row(b"b")).unwrap();
+        ingest(&store.tree, &store.plain, None, &mut row(b"b")).unwrap();
         store.tree.get_version_history_lock().replace_latest_version(old);
         store.has_leftovers.store(true, Ordering::Release);
         store.delete_leftovers();

@@ -129,16 +129,18 @@ impl Builder {
     }
 
     /// Creates a gateway that limits the memory of large responses while they arrive. `reserve` takes so many bytes from a budget until its
-    /// result is dropped, or returns `None` if there is no room. Responses then arrive one after the other.
+    /// result is dropped, or returns `None` if there is no room. Responses then arrive one after the other. While `waiting_reads_max`
+    /// responses to reads wait, further large ones are refused as `overloaded`.
     ///
     /// # Errors
     /// As [`Builder::build`].
     pub fn build_gateway_within<R: Send + 'static>(
         self,
+        waiting_reads_max: usize,
         reserve: impl Fn(usize) -> Option<R> + Send + Sync + 'static,
     ) -> Result<Gateway, Error> {
         let boxed = move |bytes| reserve(bytes).map(|held| Box::new(held) as Box<dyn Send>);
-        self.gateway(Some(Arrivals::new(Box::new(boxed))))
+        self.gateway(Some(Arrivals::new(waiting_reads_max, Box::new(boxed))))
     }
 
     fn gateway(self, arrivals: Option<Arrivals>) -> Result<Gateway, Error> {

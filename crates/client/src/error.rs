@@ -10,7 +10,7 @@ use crate::endpoint::Endpoint;
 use crate::handshake::Mismatch;
 
 /// The error behind a failure.
-type Source = Box<dyn std::error::Error + Send + Sync>;
+pub(crate) type Source = Box<dyn std::error::Error + Send + Sync>;
 
 /// A failed call.
 #[derive(Debug)]

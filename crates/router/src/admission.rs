@@ -1,7 +1,7 @@
 //! Load shedding: which requests of a worker go to the nodes now, soon, or not at all.
 //!
 //! ```text
-//!   request ─► held (limits.inflight_requests) ─► waits in order ─► at the nodes (AT_NODES_MAX)
+//!   request ─► held (limits.inflight_requests) ─► waits in order ─► at the nodes (places_at_nodes)
 //!                 └─ full: 429                       └─ too long: 429
 //! ```
 //!
@@ -20,17 +20,26 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 
 /// Each of these takes a connection.
 const AT_NODES_MAX: usize = 1024;
+const AT_NODES_MIN: usize = 64;
+/// The memory of a connection to a node whose buffers have grown, and of its request.
+const AT_NODES_BYTES: usize = 128 << 10;
 const WAIT_MAX: Duration = Duration::from_millis(500);
 /// The most refusals among the ready tasks of a worker.
 const REFUSING_MAX: usize = 16;
 /// The most refusals that wait for their turn. Each keeps its task and its headers, which no budget counts.
 const WAITING_REFUSALS_MAX: usize = 10_000;
 
+/// How many requests a worker may have at the nodes. Their connections get as much memory as those of its clients.
+pub(crate) fn places_at_nodes(connection_bytes: usize) -> usize {
+    (connection_bytes / AT_NODES_BYTES).clamp(AT_NODES_MIN, AT_NODES_MAX)
+}
+
 /// The requests of one worker.
 pub(crate) struct Admission {
     held: Semaphore,
     held_max: usize,
     at_nodes: Semaphore,
+    at_nodes_max: usize,
     refusing: Semaphore,
     waiting_refusals: Semaphore,
     /// The most requests that were held since the last sample.
@@ -42,11 +51,12 @@ pub(crate) struct Admission {
 pub(crate) type Place<'a> = [SemaphorePermit<'a>; 2];
 
 impl Admission {
-    pub(crate) fn new(held_max: usize) -> Self {
+    pub(crate) fn new(held_max: usize, at_nodes_max: usize) -> Self {
         Self {
             held: Semaphore::new(held_max),
             held_max,
-            at_nodes: Semaphore::new(AT_NODES_MAX),
+            at_nodes: Semaphore::new(at_nodes_max),
+            at_nodes_max,
             refusing: Semaphore::new(REFUSING_MAX),
             waiting_refusals: Semaphore::new(WAITING_REFUSALS_MAX),
             peak: AtomicUsize::new(0),
@@ -110,7 +120,7 @@ impl Admission {
     /// The largest share of the places that was asked for since the last call.
     pub(crate) fn take_peak_share(&self) -> f64 {
         self.peak.swap(self.pending(), Ordering::Relaxed) as f64
-            / AT_NODES_MAX.min(self.held_max) as f64
+            / self.at_nodes_max.min(self.held_max) as f64
     }
 }
 
@@ -122,7 +132,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_request_waits_for_half_of_its_time_and_the_queue_is_bounded() {
-        let (admission, left) = (Admission::new(AT_NODES_MAX + 1), Duration::from_millis(100));
+        let (admission, left) =
+            (Admission::new(AT_NODES_MAX + 1, AT_NODES_MAX), Duration::from_millis(100));
         let (mut places, budget) = (Vec::new(), &Budget::new(1));
         for _ in 0..AT_NODES_MAX {
             places.push(admission.enter(left, budget).await.unwrap());
@@ -142,7 +153,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn only_so_many_refusals_wait() {
-        let (admission, budget) = (Admission::new(0), Budget::new(1));
+        let (admission, budget) = (Admission::new(0, 1), Budget::new(1));
         let enter = || Box::pin(admission.enter(Duration::from_secs(5), &budget));
         let mut requests = Vec::from_iter((0..WAITING_REFUSALS_MAX + 7).map(|_| enter()));
         let context = &mut std::task::Context::from_waker(std::task::Waker::noop());
@@ -152,7 +163,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn an_admitted_request_does_not_wait_behind_all_refusals() {
-        let (admission, refused) = (Arc::new(Admission::new(0)), Arc::new(AtomicUsize::new(0)));
+        let (admission, refused) = (Arc::new(Admission::new(0, 1)), Arc::new(AtomicUsize::new(0)));
         let mut clients = tokio::task::JoinSet::new();
         for _ in 0..2_000 {
             let (admission, refused) = (Arc::clone(&admission), Arc::clone(&refused));

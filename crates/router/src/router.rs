@@ -14,6 +14,7 @@ use tokio::runtime::Runtime;
 use tokio::sync::watch;
 
 use crate::accounts::AccountsCopy;
+use crate::admission::places_at_nodes;
 use crate::node_tls::{NodeTls, NodeTlsFiles};
 use crate::options::RouterOptions;
 use crate::shared::{Shared, WorkerState};
@@ -134,7 +135,10 @@ fn prepare(
     let builder = Client::builder(&options.nodes)
         .security(security)
         .node_address(options.node_address.clone());
-    let gateway = builder.build_gateway_within(move |bytes| arriving.reserve_within_half(bytes))?;
+    // Large responses that wait leave half of the places to other requests.
+    let waiting_max = places_at_nodes(options.connection_bytes) / 2;
+    let gateway = builder
+        .build_gateway_within(waiting_max, move |bytes| arriving.reserve_within_half(bytes))?;
     drop(entered);
     Ok((runtime, WorkerState::new(gateway, inflight, options)))
 }

@@ -10,7 +10,7 @@ use ringfort_listener::metrics::requests::RequestMetrics;
 use tokio::sync::watch;
 
 use crate::accounts::AccountsCopy;
-use crate::admission::Admission;
+use crate::admission::{Admission, places_at_nodes};
 use crate::options::RouterOptions;
 
 /// The state of a router.
@@ -45,7 +45,10 @@ impl WorkerState {
     pub(crate) fn new(gateway: Gateway, inflight: Budget, options: &RouterOptions) -> Self {
         Self {
             gateway,
-            admission: Admission::new(options.inflight_requests),
+            admission: Admission::new(
+                options.inflight_requests,
+                places_at_nodes(options.connection_bytes),
+            ),
             inflight,
             connections: OpenConnections::default(),
             figures: Mutex::default(),

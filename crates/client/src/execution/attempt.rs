@@ -262,7 +262,8 @@ impl<'a> Attempt<'a> {
         progress.has_head.store(true, Relaxed);
         let (head, body) = response.into_parts();
         let body = Limited::new(body, self.bounds.answer_bytes_max);
-        let body = arrivals::receive(self.pool.arrivals(), body).await.map_err(Failure::Lost)?;
+        let body =
+            arrivals::receive(self.pool.arrivals(), body, !self.call.safety.is_write()).await?;
         Ok(self.answer(head, body))
     }
 
@@ -277,7 +278,7 @@ impl<'a> Attempt<'a> {
         let (head, body) = response.into_parts();
         let mut events = Box::new(Events::new(body, connection));
         let first = events.next(self.pool.arrivals(), self.bounds.answer_bytes_max).await;
-        let answer = self.answer(head, first.map_err(Failure::Lost)?);
+        let answer = self.answer(head, first?);
         if events.has_ended() {
             self.pool.give_back(events.connection);
             return Ok(answer);

@@ -14,6 +14,7 @@ use http::header::CONTENT_TYPE;
 use http_body_util::BodyExt;
 use hyper::body::{Body, Frame, Incoming};
 
+use crate::error::Failure;
 use crate::transport::arrivals::{self, Arrivals};
 use crate::transport::pool::Connection;
 
@@ -98,13 +99,16 @@ impl Events {
         &mut self,
         arrivals: Option<&Arrivals>,
         bytes_max: usize,
-    ) -> Result<Bytes, BoxError> {
-        let length = usize::try_from(self.length().await?)?;
+    ) -> Result<Bytes, Failure> {
+        let length = self.length().await.map_err(Failure::Lost)?;
+        let length = usize::try_from(length).unwrap_or(usize::MAX);
         if length > bytes_max {
-            return Err(format!("a message of the stream has {length} bytes").into());
+            return Err(Failure::Lost(
+                format!("a message of the stream has {length} bytes").into(),
+            ));
         }
         self.missing = length;
-        arrivals::receive(arrivals, self).await
+        arrivals::receive(arrivals, self, false).await
     }
 
     /// Receives the end of the body after the last message. Returns the connection if it can take another request.

@@ -321,8 +321,9 @@ async fn many_calls_are_spread_over_a_limited_number_of_connections() {
 #[tokio::test]
 async fn a_gateway_with_a_budget_has_a_limited_number_of_streams() {
     let server = Server::start().await;
-    let gateway =
-        Arc::new(server.builder(Protocol::PreferHttp2).build_gateway_within(|_| Some(())).unwrap());
+    let gateway = Arc::new(
+        server.builder(Protocol::PreferHttp2).build_gateway_within(1, |_| Some(())).unwrap(),
+    );
     let (begun, mut at_once) = (tokio::time::Instant::now(), 0);
     while at_once < 32 && begun.elapsed() < TIMEOUT {
         let mut calls = JoinSet::new();

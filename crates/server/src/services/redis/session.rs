@@ -45,21 +45,26 @@ impl<S: CommandHandles + Shards, B: Serving> Session<'_, S, B> {
     /// Serves the client until the connection is to be closed.
     pub(super) async fn run(&self, socket: &mut Socket) -> io::Result<()> {
         let writer = Rc::clone(&socket.writer);
-        let mut serving = pin!(self.serve(socket));
-        let mut sending = pin!(outbox::run(self.shell, self.client, writer));
-        // Only these two futures change whether the connection has a mailbox.
-        let result = poll_fn(|context| match serving.as_mut().poll(context) {
-            Poll::Pending if self.client.has_mailbox.get() => sending.as_mut().poll(context),
-            served => served,
-        })
-        .await;
+        let mut connection = self.connect();
+        let result = {
+            let mut serving = pin!(self.converse(socket, &mut connection));
+            let mut sending = pin!(outbox::run(self.shell, self.client, writer));
+            // Only these two futures change whether the connection has a mailbox.
+            poll_fn(|context| match serving.as_mut().poll(context) {
+                Poll::Pending if self.client.has_mailbox.get() => sending.as_mut().poll(context),
+                served => served,
+            })
+            .await
+        };
+        connection.close(clock::now(), &mut self.sessions.borrow_mut());
+        self.hasten_release();
         if self.client.has_mailbox.get() {
             self.shell.redis().broker.subscribers().leave(self.client.id);
         }
         result
     }
 
-    async fn serve(&self, socket: &mut Socket) -> io::Result<()> {
+    fn connect(&self) -> Connection {
         let limits = self.shell.info().limits;
         let limits = Limits {
             value_bytes_max: limits.value_bytes_max,
@@ -67,10 +72,7 @@ impl<S: CommandHandles + Shards, B: Serving> Session<'_, S, B> {
         };
         let mut connection = Connection::new(connection::Client::default(), limits);
         connection.client.lacks_functions = true;
-        let result = self.converse(socket, &mut connection).await;
-        connection.close(clock::now(), &mut self.sessions.borrow_mut());
-        self.hasten_release();
-        result
+        connection
     }
 
     fn hasten_release(&self) {

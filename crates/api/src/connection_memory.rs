@@ -11,6 +11,8 @@ const CONNECTION_BYTES: usize = 24 << 10;
 const TLS_CONNECTION_BYTES: usize = 64 << 10;
 /// This much, or a quarter of a lower limit, is kept for new connections, and for connections with few requests.
 const KEPT_BYTES: usize = 2 << 20;
+/// Connections are accepted until they would take this much when idle, whatever the busy ones among them take.
+const ASSURED_BYTES: usize = 8 << 20;
 
 /// The bytes that connections take, and how many they may take. Clones share both numbers. The default has no limit.
 #[derive(Clone, Debug, Default)]
@@ -19,6 +21,8 @@ pub struct ConnectionMemory(Arc<State>);
 #[derive(Debug)]
 struct State {
     bytes: AtomicUsize,
+    /// The part of `bytes` that the connections would also take when idle.
+    idle_bytes: AtomicUsize,
     limit: AtomicUsize,
 }
 
@@ -26,12 +30,13 @@ struct State {
 #[derive(Debug, Default)]
 pub struct Charge {
     bytes: usize,
+    is_of_connection: bool,
     of: ConnectionMemory,
 }
 
 impl Default for State {
     fn default() -> Self {
-        Self { bytes: 0.into(), limit: usize::MAX.into() }
+        Self { bytes: 0.into(), idle_bytes: 0.into(), limit: usize::MAX.into() }
     }
 }
 
@@ -53,9 +58,13 @@ impl ConnectionMemory {
         self.0.limit.store(bytes, Relaxed);
     }
 
-    /// Whether a further connection has to be refused.
+    /// Whether a further connection may be accepted.
     #[must_use]
-    pub fn is_full(&self) -> bool {
+    pub fn has_room(&self) -> bool {
+        !self.is_full() || self.0.idle_bytes.load(Relaxed) < ASSURED_BYTES
+    }
+
+    pub(crate) fn is_full(&self) -> bool {
         self.bytes() >= self.0.limit.load(Relaxed)
     }
 
@@ -65,11 +74,19 @@ impl ConnectionMemory {
         self.bytes() > limit - KEPT_BYTES.min(limit / 4)
     }
 
-    /// Counts bytes whatever the limit is.
+    /// Counts a new connection whatever the limit is.
     #[must_use]
-    pub fn charge(&self, bytes: usize) -> Charge {
+    pub fn charge_connection(&self, has_tls: bool) -> Charge {
+        let mut charge = self.charge(Self::bytes_of_one(has_tls));
+        self.0.idle_bytes.fetch_add(charge.bytes, Relaxed);
+        charge.is_of_connection = true;
+        charge
+    }
+
+    /// Counts bytes whatever the limit is.
+    pub(crate) fn charge(&self, bytes: usize) -> Charge {
         self.0.bytes.fetch_add(bytes, Relaxed);
-        Charge { bytes, of: self.clone() }
+        Charge { bytes, is_of_connection: false, of: self.clone() }
     }
 }
 
@@ -87,6 +104,26 @@ impl Charge {
 
 impl Drop for Charge {
     fn drop(&mut self) {
+        if self.is_of_connection {
+            self.of.0.idle_bytes.fetch_sub(self.bytes, Relaxed);
+        }
         self.resize(0);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_few_busy_connections_keep_no_new_connection_out() {
+        let memory = ConnectionMemory::default();
+        memory.set_limit(1 << 20);
+        let _buffers = memory.charge(2 << 20);
+        for _ in 0..2 {
+            let open =
+                std::iter::from_fn(|| memory.has_room().then(|| memory.charge_connection(true)));
+            assert_eq!(Vec::from_iter(open).len(), ASSURED_BYTES / TLS_CONNECTION_BYTES);
+        }
     }
 }

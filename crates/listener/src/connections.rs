@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use ringfort_api::{Backend, Charge, ConnectionMemory, HttpApi, HttpOptions, Watchers};
+use ringfort_api::{Backend, Charge, HttpApi, HttpOptions, Watchers};
 use ringfort_tls::Acceptor;
 use rustix::net::sockopt;
 use tokio::net::TcpStream;
@@ -68,11 +68,11 @@ pub fn serve<B: Backend, F: Future<Output = ()> + 'static>(
         let memory = backend.budget().connections().clone();
         let has_memory = {
             let memory = memory.clone();
-            move || !memory.is_full()
+            move || memory.has_room()
         };
         let serve_one = move |stream, slot| {
             // The next connection may be accepted before this task runs.
-            let charge = memory.charge(ConnectionMemory::bytes_of_one(apis.tls.is_some()));
+            let charge = memory.charge_connection(apis.tls.is_some());
             let (leaving, closing) = (reached(Stop::Leaving), reached(Stop::Closing));
             serve_one(open.clone(), Rc::clone(&apis), (stream, slot, charge), leaving, closing)
         };

@@ -21,6 +21,11 @@ const LOG_SHARE: u64 = 16;
 /// The log may have one entry for so many bytes of the memory limit. A start needs up to about 250 bytes for each entry, also if the payload
 /// stays on disk, and frees most of them before it loads the data.
 const LIMIT_BYTES_PER_ENTRY: u64 = 1 << 10;
+/// A larger growth leaves a fraction of what was free at the last measurement to smaller puts, but at most [`KEPT_BYTES_MAX`]. Otherwise,
+/// one client with large values could use up all of it after each measurement.
+const SMALL_GROWTH_BYTES: u64 = 8 << 10;
+const KEPT_SHARE: u64 = 16;
+const KEPT_BYTES_MAX: u64 = 1 << 20;
 
 /// Whose memory refuses a put.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -139,10 +144,12 @@ impl MemoryAdmission {
         if growth == 0 || group == GroupId::CATALOG {
             return None;
         }
-        if growth > self.measured.max(self.share.growth_max) {
+        let kept = if growth > SMALL_GROWTH_BYTES { self.measured / KEPT_SHARE } else { 0 };
+        let needed = growth.saturating_add(kept.min(KEPT_BYTES_MAX));
+        if needed > self.measured.max(self.share.growth_max) {
             return Some(FullMemory::Own);
         }
-        let own = (growth > self.share.growth_max).then_some(FullMemory::Unmeasured);
+        let own = (needed > self.share.growth_max).then_some(FullMemory::Unmeasured);
         self.full_peer_for(node, group, configuration, growth).or(own)
     }
 

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
-use ringfort_api::{ConnectionMemory, Serving};
+use ringfort_api::Serving;
 use ringfort_auth::Peer;
 use ringfort_listener::accept::{self, REFUSED_TIMEOUT, Slot};
 use ringfort_listener::handshake::{handshake, peer_of};
@@ -111,7 +111,7 @@ pub(crate) async fn serve(
     let serve_one = |stream, slot| {
         let service = Rc::clone(&service);
         // The next connection may be accepted before this task runs.
-        let charge = memory.charge(ConnectionMemory::bytes_of_one(service.tls.is_some()));
+        let charge = memory.charge_connection(service.tls.is_some());
         async move {
             let _charge = charge;
             if let Err(error) = service.serve_one(stream, slot).await {
@@ -123,7 +123,7 @@ pub(crate) async fn serve(
         socket,
         accept::no_handoffs(),
         slots,
-        (|| 0, || !memory.is_full()),
+        (|| 0, || memory.has_room()),
         until,
         serve_one,
     )

@@ -36,6 +36,14 @@ impl Crowd {
         Self { port, manner, request, unconnected: count, clients: Vec::new() }
     }
 
+    pub(super) fn port(&self) -> u16 {
+        self.port
+    }
+
+    pub(super) fn size(&self) -> usize {
+        self.unconnected + self.clients.len()
+    }
+
     /// Lets each client send and read as much as it can without waiting. A client whose connection was closed gives up, unless it vanishes.
     pub(super) fn step(&mut self) -> Result<()> {
         for _ in 0..self.unconnected.min(CONNECTS_MAX) {

@@ -1,84 +1,137 @@
 //! A [table](rows) of ordinary misbehaviour in each protocol, against nodes and routers with little memory.
 //!
 //! A case fails if the process passes its limit by 5%, if a well-behaved client is not served meanwhile, or if memory stays counted after
-//! the clients have left. `docs/internals/testing.md` says how to select cases.
+//! the clients have left. The cases of a [`Setup`] share their processes until a case fails. `docs/internals/testing.md` says how to select cases.
 
+mod bystander;
 mod crowd;
 mod rows;
 
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::sync::Mutex;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use ringfort_testkit::http::HttpClient;
 use ringfort_testkit::{
-    RedisClient, Router, Server, ServerOptions, free_ports, retry, wait_until, wait_until_every,
+    RedisClient, Router, Server, ServerOptions, free_ports, retry, wait_until_every,
 };
 
 use super::{MIB, highest_use};
 use crate::server::eviction::metric;
+use bystander::Bystander;
 use crowd::Crowd;
-use rows::{ROWS, Row, VALUES};
+use rows::{LARGE, ROWS, Row, VALUES};
 
 const STEP: Duration = Duration::from_millis(50);
 const TIMEOUT: Duration = Duration::from_secs(90);
-const BACKPRESSURE_MAX: Duration = Duration::from_secs(10);
+/// So many setups run at once. Their crowds mostly wait.
+const SETUPS_AT_ONCE: usize = 3;
 /// The engine of the node, or `router`, and whether the node is full. A full `lsm` node has more data than memory.
 const SERVERS: [(&str, bool); 5] =
     [("memory", false), ("memory", true), ("lsm", false), ("lsm", true), ("router", false)];
 
 #[derive(Clone, Copy)]
-struct Case {
-    row: Row,
+struct Setup {
     limit_mib: u64,
     kind: &'static str,
     is_full: bool,
 }
 
-/// A client that has connected before the crowd, and uses another database.
-struct Bystander {
+/// The processes of a setup.
+struct Stage {
+    setup: Setup,
+    bystander: Bystander,
     redis: RedisClient,
-    http: HttpClient,
-    /// A full node only lets it replace its keys.
-    adds_keys: bool,
-    rounds: u32,
+    redis_port: u16,
+    router: Option<Router>,
+    node: Server,
+    /// Dropped after the processes.
+    _cap: Option<HardCap>,
 }
 
 /// A control group that ends its process at the limit. It is removed when dropped.
 struct HardCap(PathBuf);
 
-impl Case {
-    fn name(&self) -> String {
+impl Setup {
+    fn name(self, row: &Row) -> String {
         let state = if self.is_full { "full" } else { "empty" };
-        format!("{}/{}/{}/{state}", self.row.0, self.kind, self.limit_mib)
+        format!("{}/{}/{}/{state}", row.0, self.kind, self.limit_mib)
     }
 
-    /// Lets the crowd take at least so many steps. Returns the peak of the memory.
-    fn run(&self, steps: u32) -> Result<u64> {
-        let allowed = self.limit_mib * MIB * 105 / 100;
-        let cap = HardCap::new(allowed)?;
-        let (redis_port, limit) = (free_ports(1)?[0], format!("{}MiB", self.limit_mib));
+    fn allowed_bytes(self) -> u64 {
+        self.limit_mib * MIB * 105 / 100
+    }
+
+    /// Lets the crowd of each row take at least so many steps. Returns the names of the cases that have failed.
+    fn run(self, rows: &[&Row], steps: u32) -> Vec<String> {
+        let (mut kept, mut failed) = (None, Vec::new());
+        for row in rows {
+            let (name, began) = (self.name(row), Instant::now());
+            let stage = kept.take().map_or_else(|| Stage::start(self), Ok);
+            match stage.and_then(|mut stage| Ok((stage.run(row, steps)?, stage))) {
+                Ok((peak, stage)) => {
+                    println!("{name}: {} MiB in {:.0?}", peak / MIB, began.elapsed());
+                    kept = Some(stage);
+                }
+                Err(error) => {
+                    println!("{name}: FAILED: {error:#}");
+                    failed.push(name);
+                }
+            }
+        }
+        failed
+    }
+}
+
+impl Stage {
+    fn start(setup: Setup) -> Result<Self> {
+        let cap = HardCap::new(setup.allowed_bytes())?;
+        let (redis_port, limit) = (free_ports(1)?[0], format!("{}MiB", setup.limit_mib));
         let limited = |options: ServerOptions| options.set("limits.memory_bytes", &limit);
         let options = ServerOptions::new().with_production_sizes();
         let options = options.set("listen.redis", &format!("127.0.0.1:{redis_port}"));
-        let node = match self.kind {
+        let node = match setup.kind {
             "router" => options.start()?,
             engine => limited(options).set("storage.engine", engine).start()?,
         };
         let start_router =
             || Router::start(&[node.port()], |it| limited(it).set("server.workers", "1"));
-        let router = (self.kind == "router").then(start_router).transpose()?;
+        let router = (setup.kind == "router").then(start_router).transpose()?;
         let server = router.as_deref().unwrap_or(&node);
         if let Some(HardCap(directory)) = &cap {
             std::fs::write(directory.join("cgroup.procs"), server.id()?.to_string())?;
         }
-        let mut bystander = Bystander::new(server, redis_port, !self.is_full)?;
-        let (name, count, manner, request) = self.row;
-        let request = request();
-        self.store(&node, redis_port, &request)?;
+        let bystander = Bystander::new(server, redis_port, !setup.is_full)?;
+        let redis = RedisClient::connect(redis_port, None)?;
+        let mut stage = Self { setup, bystander, redis, redis_port, router, node, _cap: cap };
+        if setup.is_full {
+            stage.store(|_| true)?;
+            if setup.kind != "memory" {
+                stage.fill(0..setup.limit_mib * 10)?;
+            }
+        }
+        Ok(stage)
+    }
 
-        let port = if name.starts_with("redis") { redis_port } else { server.port() };
-        let served = bystander.watch(Crowd::new(port, count, manner, request), steps);
+    fn server(&self) -> &Server {
+        self.router.as_deref().unwrap_or(&self.node)
+    }
+
+    /// Returns the peak of the memory since the previous row.
+    fn run(&mut self, &(name, count, manner, request): &Row, steps: u32) -> Result<u64> {
+        let request = request();
+        if !self.setup.is_full {
+            let beginning = String::from_utf8_lossy(&request[..request.len().min(1000)]);
+            self.store(|key| key == "medium" || beginning.contains(key))?;
+        } else if self.setup.kind == "memory" {
+            // Earlier rows may have freed memory.
+            let stored: u64 = self.redis.call("DBSIZE")?[1..].parse()?;
+            let refusals = self.fill(stored..stored + self.setup.limit_mib * 10)?;
+            ensure!(refusals > 0, "the node has not become full");
+        }
+        let port = if name.starts_with("redis") { self.redis_port } else { self.server().port() };
+        let served = self.bystander.watch(Crowd::new(port, count, manner, request), steps);
+        let (server, allowed) = (self.server(), self.setup.allowed_bytes());
         let peak = highest_use(server).context("the process has ended")?;
         served.with_context(|| format!("with a peak of {} MiB", peak / MIB))?;
         ensure!(peak <= allowed, "the peak is {} MiB", peak / MIB);
@@ -90,90 +143,62 @@ impl Case {
         })?;
         let peak = highest_use(server)?;
         ensure!(peak <= allowed, "the peak is {} MiB after the clients have left", peak / MIB);
+        // This makes the present use the peak.
+        std::fs::write(format!("/proc/{}/clear_refs", server.id()?), "5")?;
+        self.delete()?;
         Ok(peak)
     }
 
-    /// Stores the values that the request names, and fills the node if the case asks for that.
-    fn store(&self, node: &Server, redis_port: u16, request: &[u8]) -> Result<()> {
-        let (mut redis, mut http) = (RedisClient::connect(redis_port, None)?, node.client());
-        let beginning = String::from_utf8_lossy(&request[..request.len().min(1000)]);
-        for (key, bytes) in VALUES {
-            let (value, is_read) = ("x".repeat(bytes), beginning.contains(key));
-            if is_read && self.row.0.starts_with("redis") {
-                expect(&mut redis, &format!("SET {key} {value}"), "+OK")?;
-            } else if is_read || key == "medium" {
-                retry("a put", TIMEOUT, || expect_ok(http.put(key, value.as_bytes())?.status))?;
-            }
+    /// Stores the values that rows can read, for Redis and as keys.
+    fn store(&mut self, is_read: impl Fn(&str) -> bool) -> Result<()> {
+        let (redis, mut http) = (&mut self.redis, self.node.client());
+        let mut call =
+            |command: &str, reply| retry("a write", TIMEOUT, || expect(redis, command, reply));
+        for (key, bytes) in VALUES.into_iter().filter(|(key, _)| is_read(key)) {
+            let value = "x".repeat(bytes);
+            call(&format!("SET {key} {value}"), "+OK")?;
+            retry("a put", TIMEOUT, || {
+                let put = http.put(key, value.as_bytes())?;
+                ensure!(put.status == 200, "a put gets {}", put.text());
+                Ok(())
+            })?;
         }
-        if beginning.contains("list") {
+        if is_read("list") {
             let push = format!("RPUSH list{}", format!(" {}", "x".repeat(500)).repeat(1000));
-            (0..10).try_for_each(|_| expect(&mut redis, &push, ":"))?;
+            (0..10).try_for_each(|_| call(&push, ":"))?;
         }
-        // Long names make the reply to `KEYS` as large as a full memory. Each command stores about an eighth of a MiB.
-        let padding = "x".repeat(2000);
-        let (name, value) = if self.kind == "memory" { (&*padding, "1") } else { ("", &*padding) };
-        for command in 0..if self.is_full { self.limit_mib * 10 } else { 0 } {
-            let pairs =
-                String::from_iter((0..64).map(|key| format!(" {command}-{key}{name} {value}")));
-            let reply = redis.call(&format!("MSET{pairs}"))?;
-            if reply.starts_with("-OOM") && self.kind == "memory" {
-                return Ok(());
-            }
-            ensure!(reply == "+OK" || reply.starts_with("-OOM"), "{reply}");
+        if is_read("jobs") {
+            call(&format!("RPUSH jobs {}", "x".repeat(LARGE)), ":")?;
         }
-        ensure!(!self.is_full || self.kind != "memory", "the node has not become full");
         Ok(())
     }
-}
 
-impl Bystander {
-    fn new(server: &Server, redis_port: u16, adds_keys: bool) -> Result<Self> {
-        let redis = RedisClient::connect(redis_port, None)?;
-        let http =
-            server.client().with_timeout(TIMEOUT).with_header("Ringfort-Timeout-Ms", "30000");
-        let mut bystander = Self { redis, http, adds_keys, rounds: 0 };
-        expect(&mut bystander.redis, "SELECT 1", "+OK")?;
-        retry("the first requests", TIMEOUT, || bystander.write_and_read())?;
-        Ok(bystander)
+    /// Stores about an eighth of a MiB for each number, or until the engine `memory` refuses. Returns the number of refusals.
+    fn fill(&mut self, numbers: std::ops::Range<u64>) -> Result<u64> {
+        // Long names make the reply to `KEYS` and the indexes of `lsm` large.
+        let (padding, mut refusals) = ("x".repeat(2000), 0);
+        for number in numbers {
+            let (name, value) = if number % 8 > 0 { (&*padding, "1") } else { ("", &*padding) };
+            let pairs = (0..64).map(|key| format!(" {number}-{key}{name} {value}"));
+            let reply = self.redis.call(&format!("MSET{}", String::from_iter(pairs)))?;
+            ensure!(reply == "+OK" || reply.starts_with("-OOM"), "{reply}");
+            refusals += u64::from(reply != "+OK");
+            if refusals > 0 && self.setup.kind == "memory" {
+                break;
+            }
+        }
+        Ok(refusals)
     }
 
-    /// Works beside a crowd. Its small requests have to succeed, and so has a medium read in the end.
-    fn watch(&mut self, mut crowd: Crowd, steps: u32) -> Result<()> {
-        std::thread::scope(|scope| {
-            let (sender, taken) = std::sync::mpsc::channel::<()>();
-            let misbehaving = scope.spawn(move || {
-                wait_until_every(STEP, "the end of the case", 4 * TIMEOUT, || {
-                    crowd.step().map(|()| sender.send(()).err().map(drop))
-                })
-            });
-            let mut count = 0;
-            let served = wait_until("a medium read", TIMEOUT, || {
-                taken.recv()?;
-                count += 1 + u32::try_from(taken.try_iter().count())?;
-                self.write_and_read()?;
-                Ok((count >= steps && self.http.get("/v1/kv/medium")?.status == 200).then_some(()))
-            });
-            drop(taken);
-            misbehaving.join().unwrap().and(served)
-        })
-    }
-
-    fn write_and_read(&mut self) -> Result<()> {
-        self.rounds += u32::from(self.adds_keys);
-        let key = format!("order-{}", self.rounds);
-        // A full node stops replacing keys while the largest requests take most of its reserve.
-        let time = if self.adds_keys { Duration::ZERO } else { BACKPRESSURE_MAX };
-        retry("a write", time, || {
-            expect(&mut self.redis, &format!("SET {key} 1"), "+OK")?;
-            // Every client library repeats a put that gets 429, as it does while large values arrive faster than the memory is measured.
-            let put = wait_until_every(STEP, "an answer other than 429", BACKPRESSURE_MAX, || {
-                Ok(Some(self.http.put(&key, b"1")?).filter(|answer| answer.status != 429))
-            })?;
-            expect_ok(put.status).with_context(|| put.text())
-        })?;
-        expect(&mut self.redis, &format!("GET {key}"), "$1 1")?;
-        let get = self.http.get(&format!("/v1/kv/{key}"))?;
-        expect_ok(get.status).with_context(|| get.text())
+    /// Deletes the large values that a row has written, and on an empty node also those that it has read.
+    fn delete(&mut self) -> Result<()> {
+        let keys = ["written", "written%20too", "large", "list", "jobs"];
+        for key in &keys[..if self.setup.is_full { 2 } else { keys.len() }] {
+            expect(&mut self.redis, &format!("DEL {key}"), ":")?;
+            let answer = self.node.client().call("DELETE", &format!("/v1/kv/{key}"))?;
+            ensure!(answer.status < 300 || answer.status == 404, "a delete gets {}", answer.text());
+        }
+        Ok(())
     }
 }
 
@@ -203,36 +228,30 @@ fn expect(client: &mut RedisClient, command: &str, beginning: &str) -> Result<()
     Ok(())
 }
 
-fn expect_ok(status: u16) -> Result<()> {
-    ensure!(status == 200, "a request gets {status}");
-    Ok(())
-}
-
 /// Runs the cases that one of the patterns selects. A pattern selects the names that contain all its words.
 fn check(patterns: &str, steps: u32) -> Result<()> {
     ringfort_listener::limits::raise_open_files();
-    let setups = [128, 256].into_iter().flat_map(|limit| SERVERS.map(|server| (limit, server)));
-    let cases = setups.flat_map(|(limit_mib, (kind, is_full))| {
-        let rows = ROWS.iter().filter(move |row| kind != "router" || !row.0.starts_with("redis"));
-        rows.map(move |row| Case { row: *row, limit_mib, kind, is_full })
-    });
     let is_selected = |name: String| {
         patterns
             .split(',')
             .any(|pattern| pattern.split_whitespace().all(|word| name.contains(word)))
     };
-    let (selected, mut failed) =
-        (Vec::from_iter(cases.filter(|it| is_selected(it.name()))), Vec::new());
-    ensure!(!selected.is_empty(), "no case matches {patterns}");
-    for case in selected {
-        match case.run(steps) {
-            Ok(peak) => println!("{}: {} MiB", case.name(), peak / MIB),
-            Err(error) => {
-                println!("{}: FAILED: {error:#}", case.name());
-                failed.push(case.name());
-            }
-        }
-    }
+    let setups = SERVERS
+        .into_iter()
+        .flat_map(|(kind, is_full)| [128, 256].map(|limit_mib| Setup { limit_mib, kind, is_full }));
+    let selected = Vec::from_iter(setups.map(|setup| {
+        let rows = ROWS.iter().filter(|row| setup.kind != "router" || !row.0.starts_with("redis"));
+        (setup, Vec::from_iter(rows.filter(|row| is_selected(setup.name(row)))))
+    }));
+    ensure!(selected.iter().any(|(_, rows)| !rows.is_empty()), "no case matches {patterns}");
+    let waiting = Mutex::new(selected.into_iter());
+    let work = || {
+        let taken = std::iter::from_fn(|| waiting.lock().unwrap().next());
+        Vec::from_iter(taken.flat_map(|(setup, rows)| setup.run(&rows, steps)))
+    };
+    let failed = std::thread::scope(|scope| {
+        [(); SETUPS_AT_ONCE].map(|()| scope.spawn(work)).map(|it| it.join().unwrap()).concat()
+    });
     ensure!(failed.is_empty(), "{failed:?}");
     Ok(())
 }
@@ -249,7 +268,7 @@ fn misbehaving_clients_neither_exceed_the_limit_nor_stop_others() -> Result<()> 
 }
 
 #[test]
-#[ignore = "slow: hundreds of cases, each with its own node"]
+#[ignore = "slow: hundreds of cases"]
 fn slow_misbehaving_clients_neither_exceed_the_limit_nor_stop_others() -> Result<()> {
-    check(&std::env::var("RINGFORT_MEMORY_CASES").unwrap_or_default(), 100)
+    check(&std::env::var("RINGFORT_MEMORY_CASES").unwrap_or_default(), 40)
 }

@@ -11,7 +11,7 @@ use crate::server::memory::readers::{call, frame, http2_preface};
 /// The values that rows can read, in Redis database 0 or as keys. A `page` is too small for the budget of requests and answers.
 pub(super) const VALUES: [(&str, usize); 3] =
     [("page", 15_000), ("medium", 100_000), ("large", LARGE)];
-const LARGE: usize = 8_000_000;
+pub(super) const LARGE: usize = 8_000_000;
 /// More connections than a node with 128 MiB admits.
 const MANY: usize = 3000;
 const READ_LIST: &str = "EVAL return(redis.call('lrange','list',0,-1)) 0";
@@ -46,7 +46,7 @@ pub(super) const ROWS: &[Row] = &[
     ("redis-script-memory", 5, Stays, || {
         redis(&["EVAL local\tt={}for\ti=1,1e6\tdo\tt[i]=('x'):rep(1e4)..i\tend 0"])
     }),
-    ("redis-flush-in-block", 1, Stays, || redis(&["MULTI", "FLUSHDB", "EXEC"])),
+    ("redis-largest-pop", 5, Slow, || redis(&["LPOP jobs"])),
     ("redis-stalled-subscribers", 300, Stalls, || {
         redis(&["HELLO 3", "SUBSCRIBE news", &format!("PUBLISH news {}", "x".repeat(200_000))])
     }),
@@ -68,6 +68,8 @@ pub(super) const ROWS: &[Row] = &[
     ("grpc-stalled-small-answers", 200, Stalls, || grpc(250, "Get", &get_message("page"), 1)),
     ("grpc-stalled-get", 100, Stalls, || grpc(20, "Get", &get_message("large"), 1)),
     ("grpc-vanishing-get", 100, Vanishes, || grpc(20, "Get", &get_message("large"), 1)),
+    // It comes last, because it empties a full node.
+    ("redis-flush-in-block", 1, Stays, || redis(&["MULTI", "FLUSHDB", "EXEC"])),
 ];
 
 fn redis(commands: &[&str]) -> Vec<u8> {

@@ -47,14 +47,29 @@ pub(super) struct Session<'a, S, B> {
 impl<S: CommandHandles + Shards, B: Serving> Session<'_, S, B> {
     /// Serves the client until the connection is to be closed.
     pub(super) async fn run(&self, socket: &mut Socket) -> io::Result<()> {
+        let mut connection = self.connect();
+        let result = self.exchange(socket, &mut connection).await;
+        connection.close(clock::now(), &mut self.sessions.borrow_mut());
+        self.hasten_release();
+        if self.client.is_enrolled.get() {
+            self.shell.redis().tracking.leave(self.client.id);
+        }
+        if self.client.has_mailbox.get() {
+            self.shell.redis().broker.subscribers().leave(self.client.id);
+        }
+        result
+    }
+
+    /// Answers commands, and sends messages and invalidations beside the replies.
+    async fn exchange(&self, socket: &mut Socket, connection: &mut Connection) -> io::Result<()> {
         let writer = Rc::clone(&socket.writer);
-        let mut serving = pin!(self.serve(socket));
+        let mut serving = pin!(self.converse(socket, connection));
         let mut sending = pin!(outbox::run(self.shell, self.client, Rc::clone(&writer)));
         // A turn has to hand its invalidations to the socket, unless the socket is full.
         let mut invalidating = pin!(unconstrained(sender::run(self.shell, self.client, writer)));
         let (client, tracking, mut is_first) = (self.client, &self.shell.redis().tracking, true);
         // Only `serving` and `sending` change whether the connection has a mailbox.
-        let result = poll_fn(|context| {
+        poll_fn(|context| {
             let (mut result, mut turn) = (serving.as_mut().poll(context), None);
             // The first poll lets the signal wake this task, because another connection may enrol this one at any time.
             if result.is_pending() && (std::mem::take(&mut is_first) || client.is_enrolled.get()) {
@@ -70,17 +85,10 @@ impl<S: CommandHandles + Shards, B: Serving> Session<'_, S, B> {
             turn.into_iter().for_each(|turn| tracking.end_turn(turn));
             result
         })
-        .await;
-        if client.is_enrolled.get() {
-            tracking.leave(client.id);
-        }
-        if self.client.has_mailbox.get() {
-            self.shell.redis().broker.subscribers().leave(self.client.id);
-        }
-        result
+        .await
     }
 
-    async fn serve(&self, socket: &mut Socket) -> io::Result<()> {
+    fn connect(&self) -> Connection {
         let limits = self.shell.info().limits;
         let limits = Limits {
             value_bytes_max: limits.value_bytes_max,
@@ -88,10 +96,7 @@ impl<S: CommandHandles + Shards, B: Serving> Session<'_, S, B> {
         };
         let mut connection = Connection::new(connection::Client::default(), limits);
         connection.client.lacks_functions = true;
-        let result = self.converse(socket, &mut connection).await;
-        connection.close(clock::now(), &mut self.sessions.borrow_mut());
-        self.hasten_release();
-        result
+        connection
     }
 
     fn hasten_release(&self) {

@@ -22,13 +22,13 @@ fn while_stopped(nodes: &mut Cluster, home: &Path, work: impl Fn(&Path, &Path)) 
     nodes.start_all().unwrap();
 }
 
-fn take_images(nodes: &mut Cluster, home: &Path) {
+pub(super) fn take_images(nodes: &mut Cluster, home: &Path) {
     while_stopped(nodes, home, |data, image| {
         assert!(Command::new("cp").arg("-a").args([data, image]).status().unwrap().success());
     });
 }
 
-fn roll_back(nodes: &mut Cluster, home: &Path) {
+pub(super) fn roll_back(nodes: &mut Cluster, home: &Path) {
     while_stopped(nodes, home, |data, image| {
         std::fs::remove_dir_all(data).unwrap();
         assert!(Command::new("cp").arg("-a").args([image, data]).status().unwrap().success());

@@ -2,6 +2,7 @@
 
 mod clients;
 mod disasters;
+mod full_speed;
 mod histories;
 mod pairing;
 mod queues;

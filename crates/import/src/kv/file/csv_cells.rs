@@ -1,8 +1,8 @@
 //! Splits a table into records and cells, and refuses wrong quotes.
 //!
 //! The crate `csv_core` splits. It never fails: a quote that is not closed takes the rest of the file into one cell, and text after a closing
-//! quote joins the cell. It also has no limit for a record, and counts only LF as a line. So the text that it has read is kept, and each
-//! record is compared with it.
+//! quote joins the cell. It also has no limit for a record, and counts only LF as a line. So only the lengths of its cells are used. The text
+//! that it has read is kept, and its quotes are checked and removed in place.
 
 use std::io::{self, BufRead, BufReader};
 
@@ -37,8 +37,9 @@ pub(super) struct Records {
     splitter: csv_core::Reader,
     /// The text of the latest record, and the empty lines before that record.
     raw: Vec<u8>,
-    /// The cells of the record without their quotes, and the offset at which each cell ends.
-    content: Vec<u8>,
+    /// The splitter's output, which is not read.
+    discarded: Vec<u8>,
+    /// The offset at which each cell of the record ends, without quotes and separators.
     ends: Vec<usize>,
     separator: u8,
     lines: Lines,
@@ -55,7 +56,7 @@ impl Records {
             text: BufReader::with_capacity(BUFFER_BYTES, text),
             splitter: csv_core::ReaderBuilder::new().delimiter(separator).build(),
             raw: Vec::new(),
-            content: Vec::new(),
+            discarded: vec![0; BUFFER_BYTES],
             ends: vec![0; CELLS_MAX + 1],
             separator,
             lines: Lines::starting_at(line),
@@ -66,7 +67,8 @@ impl Records {
 
     pub(super) fn next(&mut self) -> Result<Option<Record<'_>>, ReadError> {
         let count = self.split()?;
-        let (empty_lines, raw) = split_line_ends(&self.raw);
+        let empty_bytes = self.raw.iter().take_while(|byte| matches!(byte, b'\n' | b'\r')).count();
+        let (empty_lines, raw) = self.raw.split_at_mut(empty_bytes);
         self.lines.count(empty_lines);
         let Lines { line, is_after_return } = self.lines;
         self.lines.count(raw);
@@ -77,27 +79,23 @@ impl Records {
         if *self.uses_returns.get_or_insert(is_after_return) != is_after_return {
             self.mixed_line.get_or_insert(line);
         }
-        let cells = cells(&self.content, &self.ends[..count], raw, self.separator);
+        let has_line_end = matches!(raw.last(), Some(b'\n' | b'\r'));
+        let cells = cells(raw, &self.ends[..count], self.separator);
         let cells = cells.map_err(|cause| ReadError::file(line, cause))?;
-        Ok(Some(Record { line, cells, has_line_end: matches!(raw.last(), Some(b'\n' | b'\r')) }))
+        Ok(Some(Record { line, cells, has_line_end }))
     }
 
     /// Reads a record, but no further than its limits. Returns the number of its cells, which is 0 at the end of the text.
     fn split(&mut self) -> io::Result<Result<usize, String>> {
         self.raw.clear();
-        let (mut length, mut count) = (0, 0);
+        let mut count = 0;
         loop {
             let input = self.text.fill_buf()?;
-            // A cell is never longer than its text.
-            self.content.resize(self.content.len().max(length + input.len()), 0);
-            let (result, read, written, ended) = self.splitter.read_record(
-                input,
-                &mut self.content[length..],
-                &mut self.ends[count..],
-            );
+            let (result, read, _, ended) =
+                self.splitter.read_record(input, &mut self.discarded, &mut self.ends[count..]);
             self.raw.extend_from_slice(&input[..read]);
             self.text.consume(read);
-            (length, count) = (length + written, count + ended);
+            count += ended;
             if count > CELLS_MAX {
                 return Ok(Err(format!("the row has more than {CELLS_MAX} cells")));
             }
@@ -112,45 +110,40 @@ impl Records {
     }
 }
 
-/// Compares the cells of a record with the text that they were read from.
+/// Divides the text of a record into its cells.
 fn cells<'a>(
-    content: &'a [u8],
+    mut raw: &'a mut [u8],
     ends: &[usize],
-    raw: &[u8],
     separator: u8,
 ) -> Result<Vec<Cell<'a>>, String> {
-    let mut cells = Vec::with_capacity(ends.len());
-    let (mut rest, mut start) = (raw, 0);
+    let (mut cells, mut start) = (Vec::with_capacity(ends.len()), 0);
     for (&end, column) in ends.iter().zip(1..) {
-        let cell = &content[std::mem::replace(&mut start, end)..end];
-        let is_quoted = rest.starts_with(b"\"");
-        let after = if is_quoted { after_quoted(rest, cell) } else { rest.get(cell.len()..) };
-        let after = after.ok_or_else(|| {
+        let length = end - std::mem::replace(&mut start, end);
+        let is_quoted = raw.starts_with(b"\"");
+        let taken = if is_quoted { unquote(raw, length) } else { Some(length) };
+        let taken = taken.map(|at| at + usize::from(raw.get(at) == Some(&separator)));
+        let cell = taken.and_then(|at| raw.split_off_mut(..at)).ok_or_else(|| {
             format!(
                 "the quote that begins column {column} is not closed at the end of the cell: \
                  put the whole cell in quotes, and write each quote in it twice"
             )
         })?;
-        rest = after.strip_prefix(&[separator]).unwrap_or(after);
-        cells.push(Cell { text: str::from_utf8(cell).map_err(|_| NOT_TEXT)?, is_quoted });
+        let cell: &[u8] = cell;
+        cells
+            .push(Cell { text: str::from_utf8(&cell[..length]).map_err(|_| NOT_TEXT)?, is_quoted });
     }
     Ok(cells)
 }
 
-/// What follows the cell, if `raw` begins with the cell in correct quotes.
-fn after_quoted<'a>(raw: &'a [u8], cell: &[u8]) -> Option<&'a [u8]> {
-    let mut rest = raw.strip_prefix(b"\"")?;
-    for part in cell.split_inclusive(|byte| *byte == b'"') {
-        rest = rest.strip_prefix(part)?;
-        if part.ends_with(b"\"") {
-            rest = rest.strip_prefix(b"\"")?;
-        }
+/// If `raw` begins with a cell of this length in correct quotes, moves the cell's text to the front, and returns where the quotes end.
+fn unquote(raw: &mut [u8], length: usize) -> Option<usize> {
+    let mut next = 1;
+    for written in 0..length {
+        let byte = *raw.get(next)?;
+        next += 1 + usize::from(byte == b'"');
+        raw[written] = *raw.get(next - 1).filter(|last| **last == byte)?;
     }
-    rest.strip_prefix(b"\"")
-}
-
-fn split_line_ends(raw: &[u8]) -> (&[u8], &[u8]) {
-    raw.split_at(raw.iter().take_while(|byte| matches!(byte, b'\n' | b'\r')).count())
+    (raw.get(next) == Some(&b'"')).then_some(next + 1)
 }
 
 /// Counts lines that end with LF, CR or both.

@@ -103,7 +103,7 @@ fn row(
                 if is_data && !cell.is_quoted && (text.starts_with(' ') || text.ends_with(' ')) {
                     notes.add(*line, "spaces around a key or value are imported with it");
                 }
-                fields.set(*field, formula::unguarded(text).to_owned())?;
+                fields.set(*field, formula::unguarded(text).into())?;
             }
             Column::Spare if !is_blank(text) => {
                 return Err(format!(

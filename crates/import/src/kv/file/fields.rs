@@ -1,5 +1,6 @@
 //! The fields of a row, which CSV has as columns and JSON as members, and their meaning.
 
+use std::borrow::Cow;
 use std::time::Duration;
 
 use base64::Engine as _;
@@ -7,9 +8,12 @@ use base64::engine::general_purpose::STANDARD_NO_PAD;
 use bytes::Bytes;
 use ringfort_status::text::human_size;
 use ringfort_types::limits::{REQUEST_BYTES_MAX, TTL_MS_MAX};
-use ringfort_types::{Key, parse_duration};
+use ringfort_types::{Key, KeyError, parse_duration};
 
 use super::problem::shown;
+
+/// The longest text of a field other than a value, with any spaces around it.
+const SHORT_BYTES_MAX: usize = 64 << 10;
 
 /// One key of a file.
 #[derive(Debug, PartialEq, Eq)]
@@ -64,6 +68,24 @@ impl Field {
             [self as usize]
     }
 
+    /// Refuses a text of this length that cannot be valid. A reader calls this before it copies or decodes the text.
+    pub(super) fn check_length(self, bytes: usize) -> Result<(), String> {
+        let bytes_max = match self {
+            Self::Value => REQUEST_BYTES_MAX,
+            Self::ValueB64 => REQUEST_BYTES_MAX / 3 * 4 + SHORT_BYTES_MAX,
+            _ => SHORT_BYTES_MAX,
+        };
+        match self {
+            _ if bytes <= bytes_max => Ok(()),
+            Self::Value | Self::ValueB64 => {
+                let most = human_size(REQUEST_BYTES_MAX as u64);
+                Err(format!("the value has more than {most}: no cluster takes it"))
+            }
+            Self::Key => Err(KeyError::TooLong(bytes).to_string()),
+            _ => Err(format!("{} is too long, with {bytes} bytes", self.name())),
+        }
+    }
+
     pub(super) fn is_key(self) -> bool {
         matches!(self, Self::Key | Self::KeyB64)
     }
@@ -79,10 +101,11 @@ impl Field {
 
 /// The texts of one row.
 #[derive(Default)]
-pub(super) struct Fields([Option<String>; Field::ALL.len()]);
+pub(super) struct Fields<'a>([Option<Cow<'a, str>>; Field::ALL.len()]);
 
-impl Fields {
-    pub(super) fn set(&mut self, field: Field, text: String) -> Result<(), String> {
+impl<'a> Fields<'a> {
+    pub(super) fn set(&mut self, field: Field, text: Cow<'a, str>) -> Result<(), String> {
+        field.check_length(text.len())?;
         match self.0[field as usize].replace(text) {
             Some(_) => Err(format!("{} occurs twice", field.name())),
             None => Ok(()),
@@ -98,10 +121,7 @@ impl Fields {
         let key = self.bytes(Field::Key, Field::KeyB64)?.ok_or("the row has no key")?;
         let key = Key::new(key).map_err(|error| error.to_string())?;
         let value = self.bytes(Field::Value, Field::ValueB64)?.ok_or("the row has no value")?;
-        if value.len() > REQUEST_BYTES_MAX {
-            let most = human_size(REQUEST_BYTES_MAX as u64);
-            return Err(format!("the value has more than {most}: no cluster takes it"));
-        }
+        Field::Value.check_length(value.len())?;
         Ok(Row { line, key, value, ttl: self.ttl()?, exported_ms: self.exported_ms()? })
     }
 
@@ -117,10 +137,10 @@ impl Fields {
     fn bytes(&mut self, plain: Field, encoded: Field) -> Result<Option<Bytes>, String> {
         let text = self.0[plain as usize].take();
         let Some(base64) = self.0[encoded as usize].as_deref().map(str::trim) else {
-            return Ok(text.map(Bytes::from));
+            return Ok(text.map(|text| text.into_owned().into()));
         };
         match text.filter(|text| !text.is_empty()) {
-            Some(text) if base64.is_empty() => Ok(Some(text.into())),
+            Some(text) if base64.is_empty() => Ok(Some(text.into_owned().into())),
             Some(_) => Err(format!("the row has both {} and {}", plain.name(), encoded.name())),
             None => match STANDARD_NO_PAD.decode(base64.trim_end_matches('=')) {
                 Ok(bytes) => Ok(Some(bytes.into())),

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::io;
+use std::ops::Deref;
 
 use crate::error::escape;
 
@@ -84,7 +85,7 @@ pub(crate) fn shown(text: &str) -> String {
 }
 
 /// The first of these names from the file, for a message.
-pub(super) fn listed(names: impl IntoIterator<Item = String>) -> String {
+pub(super) fn listed(names: impl IntoIterator<Item: Deref<Target = str>>) -> String {
     let mut names = names.into_iter().filter(|name| !name.trim().is_empty());
     let first = Vec::from_iter(names.by_ref().take(NAMES_MAX).map(|name| shown(name.trim())));
     first.join(", ") + if names.next().is_some() { ", …" } else { "" }

@@ -40,7 +40,7 @@ impl Document {
         Ok(Self { scanner, place, is_at_start: true, count: 0 })
     }
 
-    pub(super) fn next(&mut self, notes: &mut Notes) -> Result<Option<Entry>, ReadError> {
+    pub(super) fn next(&mut self, notes: &mut Notes) -> Result<Option<Entry<'_>>, ReadError> {
         loop {
             match (self.place, self.has_next()?) {
                 (Place::Sequence | Place::End, false) => return Ok(None),
@@ -76,7 +76,7 @@ impl Document {
         Ok(true)
     }
 
-    fn entry(&mut self) -> Result<Entry, ReadError> {
+    fn entry(&mut self) -> Result<Entry<'_>, ReadError> {
         self.scanner.peek()?;
         let line = self.scanner.line();
         self.count += 1;
@@ -92,7 +92,7 @@ impl Document {
             return Ok(());
         }
         let (line, value) = (self.scanner.line(), self.scanner.value()?);
-        match (name.as_str(), value.as_str()) {
+        match (name.as_str(), value) {
             ("more", "true") => {
                 notes.add(line, "etcd has more keys than this export: it was made with a limit");
             }

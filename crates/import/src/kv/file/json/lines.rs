@@ -8,7 +8,7 @@ use serde::de::IgnoredAny;
 use super::super::decode::{BUFFER_BYTES, Text};
 use super::super::problem::{NOT_TEXT, ReadError, shown};
 use super::entry::{ENTRY_BYTES_MAX, Entry};
-use super::scanner::cause_of;
+use super::text::cause_of;
 
 pub(super) struct JsonLines {
     text: BufReader<Text>,
@@ -24,37 +24,33 @@ impl JsonLines {
         Self { text, buffer: Vec::new(), line: 0, is_after_return: false }
     }
 
-    pub(super) fn next(&mut self) -> Result<Option<Entry>, ReadError> {
-        while self.read_line()? {
-            let line = self.line;
-            let text = str::from_utf8(&self.buffer).map_err(|_| ReadError::file(line, NOT_TEXT))?;
-            // Files that were joined have byte-order marks in the middle.
-            let text = text.trim_start_matches('\u{feff}');
-            if text.trim().is_empty() {
-                continue;
+    pub(super) fn next(&mut self) -> Result<Option<Entry<'_>>, ReadError> {
+        loop {
+            if !self.read_line()? {
+                return Ok(None);
             }
-            if !text.trim_start().starts_with('{') {
-                return Err(ReadError::row(
-                    line,
-                    format!("the line is not a JSON object: {}", shown(text)),
-                ));
+            if !self.text()?.trim().is_empty() {
+                break;
             }
-            if let Err(error) = serde_json::from_str::<IgnoredAny>(text) {
-                let cause = format!(
-                    "the line is not valid JSON: {} at column {}",
-                    cause_of(&error),
-                    error.column()
-                );
-                return Err(ReadError::row(line, cause));
-            }
-            return Ok(Some(Entry {
-                line,
-                number: None,
-                name: None,
-                json: text.trim().to_owned(),
-            }));
         }
-        Ok(None)
+        let (line, text) = (self.line, self.text()?);
+        if !text.trim_start().starts_with('{') {
+            let cause = format!("the line is not a JSON object: {}", shown(text));
+            return Err(ReadError::row(line, cause));
+        }
+        if let Err(error) = serde_json::from_str::<IgnoredAny>(text) {
+            let (cause, column) = (cause_of(&error), error.column());
+            let cause = format!("the line is not valid JSON: {cause} at column {column}");
+            return Err(ReadError::row(line, cause));
+        }
+        Ok(Some(Entry { line, number: None, name: None, json: text.trim() }))
+    }
+
+    fn text(&self) -> Result<&str, ReadError> {
+        let text =
+            str::from_utf8(&self.buffer).map_err(|_| ReadError::file(self.line, NOT_TEXT))?;
+        // Files that were joined have byte-order marks in the middle.
+        Ok(text.trim_start_matches('\u{feff}'))
     }
 
     /// Reads a line that ends with LF, CR or both. Returns false at the end of the text.

@@ -71,7 +71,7 @@ impl JsonRows {
 }
 
 impl Entries {
-    fn next(&mut self, notes: &mut Notes) -> Result<Option<Entry>, ReadError> {
+    fn next(&mut self, notes: &mut Notes) -> Result<Option<Entry<'_>>, ReadError> {
         match self {
             Self::Lines(lines) => lines.next(),
             Self::Document(document) => document.next(notes),

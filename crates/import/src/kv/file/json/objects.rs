@@ -1,5 +1,7 @@
 //! Turns the entries of a JSON file into rows.
 
+use std::borrow::Cow;
+
 use super::super::columns;
 use super::super::fields::{Field, Fields, Row};
 use super::super::hints::{Hints, ImportFormat};
@@ -45,17 +47,17 @@ impl Objects {
     /// `None`: the entry is skipped.
     pub(super) fn row(
         &mut self,
-        entry: &Entry,
+        entry: &Entry<'_>,
         hints: &Hints,
         notes: &mut Notes,
     ) -> Result<Option<Row>, String> {
         let (mut fields, is_object) = (Fields::default(), entry.json.starts_with('{'));
         self.has_ttl.get_or_insert(false);
-        if let Some(name) = entry.name.clone().filter(|_| hints.key_column.is_none()) {
-            fields.set(Field::Key, name)?;
+        if let Some(name) = entry.name.as_deref().filter(|_| hints.key_column.is_none()) {
+            fields.set(Field::Key, name.into())?;
         }
         if entry.name.is_some() && hints.value_column.is_none() && hints.key_column.is_none() {
-            if let Some(text) = text_of(Field::Value, &entry.json, hints)? {
+            if let Some(text) = text_of([Field::Value; 2], entry.json, hints)? {
                 fields.set(Field::Value, text)?;
             }
         } else if is_object {
@@ -64,7 +66,7 @@ impl Objects {
         } else {
             return Err(format!(
                 "{} is not an object such as {{\"key\":\"a\",\"value\":\"1\"}}",
-                shown(&entry.json)
+                shown(entry.json)
             ));
         }
         if !fields.has(Field::Value)
@@ -72,7 +74,7 @@ impl Objects {
             && matches!(self.base64, Base64::Yes(_))
         {
             notes.add(entry.line, "keys without a value are imported with an empty value");
-            fields.set(Field::Value, String::new())?;
+            fields.set(Field::Value, "".into())?;
         }
         for (plain, encoded) in [(Field::Key, Field::KeyB64), (Field::Value, Field::ValueB64)] {
             if !fields.has(plain) && !fields.has(encoded) {
@@ -80,7 +82,7 @@ impl Objects {
                     notes.add(entry.line, "rows whose value is null or missing are skipped");
                     return Ok(None);
                 }
-                return Err(missing(plain, &entry.json, hints));
+                return Err(missing(plain, entry.json, hints));
             }
         }
         fields.into_row(entry.line).map(Some)
@@ -107,13 +109,13 @@ impl Objects {
         }
     }
 
-    fn decide(&mut self, entry: &Entry, notes: &mut Notes) {
+    fn decide(&mut self, entry: &Entry<'_>, notes: &mut Notes) {
         if !matches!(self.base64, Base64::Undecided | Base64::Unsuspected) {
             return;
         }
-        self.base64 = match (Source::of(&entry.json), &self.base64) {
+        self.base64 = match (Source::of(entry.json), &self.base64) {
             (None, _) => Base64::No,
-            (Some(source), Base64::Undecided) if source.explains(&entry.json) => {
+            (Some(source), Base64::Undecided) if source.explains(entry.json) => {
                 let note = format!(
                     "this is an export of {}, so its base64 is decoded; --format json prevents that",
                     source.format()
@@ -127,18 +129,18 @@ impl Objects {
         };
     }
 
-    fn read_members(
+    fn read_members<'a>(
         &mut self,
-        entry: &Entry,
-        fields: &mut Fields,
+        entry: &Entry<'a>,
+        fields: &mut Fields<'a>,
         hints: &Hints,
         notes: &mut Notes,
     ) -> Result<(), String> {
-        for (name, json) in text::members(&entry.json) {
-            let name = text::string(name)?;
+        for (name, json) in text::members(entry.json) {
+            let name = text::name(name)?;
             // In a map, the name of the entry is the key.
             let has_key = entry.name.is_some() && hints.key_column.is_none();
-            let Some(mut field) =
+            let Some(field) =
                 columns::field(hints, &name).filter(|field| !(has_key && field.is_key()))
             else {
                 match self.base64 {
@@ -152,39 +154,54 @@ impl Objects {
             if field.is_ttl() {
                 self.has_ttl = Some(true);
             }
-            let Some(text) = text_of(field, json, hints)? else { continue };
+            let stored =
+                if let Base64::Yes(source) = self.base64 { source.encoded(field) } else { field };
+            let Some(text) = text_of([field, stored], json, hints)? else { continue };
             match &mut self.base64 {
-                Base64::Yes(source) if source.encoded(field) != field => {
+                Base64::Yes(source) if stored != field => {
                     source::check_base64(field, &text, *source)?;
-                    field = source.encoded(field);
                 }
                 Base64::Suspected { source, evidence, .. } if source.encoded(field) != field => {
                     evidence.add(&text);
                 }
                 _ => {}
             }
-            fields.set(field, text)?;
+            fields.set(stored, text)?;
         }
         Ok(())
     }
 }
 
 /// The text that a JSON value stands for. Numbers keep the spelling of the file. `None`: the value is `null`.
-fn text_of(field: Field, json: &str, hints: &Hints) -> Result<Option<String>, String> {
+///
+/// The text is checked against the limit of the field `stored` before it takes any memory.
+fn text_of<'a>(
+    [field, stored]: [Field; 2],
+    json: &'a str,
+    hints: &Hints,
+) -> Result<Option<Cow<'a, str>>, String> {
     let is_whole = json.trim_start_matches('-').bytes().all(|byte| byte.is_ascii_digit());
     let text = match json.as_bytes().first() {
         Some(b'n') => return Ok(None),
-        Some(b'"') => text::string(json)?,
-        Some(b'{' | b'[') if field == Field::Value && hints.json_values => text::compact(json),
+        Some(b'"') => {
+            stored.check_length(text::string_length(json))?;
+            text::string(json)?
+        }
+        Some(b'{' | b'[') if field == Field::Value && hints.json_values => {
+            stored.check_length(text::compact(json).map(char::len_utf8).sum())?;
+            text::compact(json).collect()
+        }
         Some(b'{' | b'[') if field == Field::Value => {
             return Err("the value is an object or array: give --json-values to store its JSON text, or name a member with \
                 --value-column. If it contains the rows, import only that part, as in `jq .data`"
                 .into());
         }
-        _ if field == Field::Value || is_whole => json.to_owned(),
+        _ if field == Field::Value || is_whole => {
+            stored.check_length(json.len()).map(|()| json.into())?
+        }
         // In JSON, an exponent does not mean that digits were lost.
         _ => match json.parse::<serde_json::Number>() {
-            Ok(number) if field.is_ttl() => number.to_string(),
+            Ok(number) if field.is_ttl() => number.to_string().into(),
             _ => return Err(format!("{} must be a string or a whole number", field.name())),
         },
     };
@@ -193,7 +210,7 @@ fn text_of(field: Field, json: &str, hints: &Hints) -> Result<Option<String>, St
 
 fn missing(field: Field, json: &str, hints: &Hints) -> String {
     let name = field.name();
-    let names = || text::members(json).filter_map(|(name, _)| text::string(name).ok());
+    let names = || text::members(json).filter_map(|(name, _)| text::name(name).ok());
     let is_null = names().any(|member| columns::field(hints, &member) == Some(field));
     let skip = if field == Field::Value { "; --skip-missing leaves out such rows" } else { "" };
     if is_null || names().next().is_none() {

@@ -1,6 +1,6 @@
 //! Takes the signs and values of a JSON text one at a time.
 //!
-//! `serde_json` has no interface for pulling the elements of a stream. So each value is parsed from a buffer, which doubles until the
+//! `serde_json` has no interface for pulling the elements of a stream. So each value is parsed from a buffer, which grows until the
 //! value fits.
 
 use std::io::{self, Read};
@@ -10,7 +10,9 @@ use serde::de::IgnoredAny;
 
 use super::super::csv_cells::Lines;
 use super::super::decode::{BUFFER_BYTES, Text};
+use super::super::fields::Field;
 use super::super::problem::{NOT_TEXT, ReadError};
+use super::text::{self, cause_of};
 
 const CUT_OFF: &str = "the file ends before its JSON is complete, so it may be cut off";
 
@@ -66,14 +68,17 @@ impl Scanner {
         if self.peek()? != Some(b'"') {
             return Err(self.unexpected("a name in double quotes"));
         }
-        let name = serde_json::from_str(&self.value()?)
-            .map_err(|error| invalid(self.line(), &cause_of(&error)))?;
+        let (line, json) = (self.line(), self.value()?);
+        // Only the name of a map's entry can be long, and that name is a key.
+        let length = Field::Key.check_length(text::string_length(json));
+        length.map_err(|cause| ReadError::file(line, cause))?;
+        let name = serde_json::from_str(json).map_err(|error| invalid(line, &cause_of(&error)))?;
         self.expect(b':')?;
         Ok(name)
     }
 
     /// Takes a value, and returns its JSON text.
-    pub(super) fn value(&mut self) -> Result<String, ReadError> {
+    pub(super) fn value(&mut self) -> Result<&str, ReadError> {
         self.peek()?;
         let (line, mut failed_at) = (self.line(), None);
         let length = loop {
@@ -104,10 +109,9 @@ impl Scanner {
                 })?;
             }
         };
-        let json = str::from_utf8(&self.buffer[self.start..][..length]);
-        let json = json.map_err(|_| ReadError::file(line, NOT_TEXT))?.to_owned();
         self.advance(length);
-        Ok(json)
+        let json = str::from_utf8(&self.buffer[self.start - length..self.start]);
+        json.map_err(|_| ReadError::file(line, NOT_TEXT))
     }
 
     /// The error for the byte that `peek` has just returned.
@@ -123,20 +127,14 @@ impl Scanner {
         self.start += length;
     }
 
-    /// Doubles the text that has not been taken, up to just beyond the limit. Returns false at the end of the text.
+    /// Adds a quarter to the text that has not been taken, up to just beyond the limit. Returns false at the end of the text.
     fn fill(&mut self) -> io::Result<bool> {
         self.buffer.drain(..std::mem::take(&mut self.start));
         let held = self.buffer.len();
-        let wanted = held.min(self.value_bytes_max.saturating_sub(held)).max(BUFFER_BYTES);
+        let wanted = (held / 4).min(self.value_bytes_max.saturating_sub(held)).max(BUFFER_BYTES);
         self.buffer.reserve_exact(wanted);
         Ok(self.text.by_ref().take(wanted as u64).read_to_end(&mut self.buffer)? > 0)
     }
-}
-
-/// The message of a parser's error, without its position.
-pub(super) fn cause_of(error: &serde_json::Error) -> String {
-    let message = error.to_string();
-    message.rsplit_once(" at line ").map_or(&*message, |(cause, _)| cause).to_owned()
 }
 
 fn invalid(line: u64, cause: &str) -> ReadError {

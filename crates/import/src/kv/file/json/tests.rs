@@ -128,7 +128,7 @@ fn the_end_of_a_buffer_can_be_anywhere() {
     for shift in 0..=text.len() {
         let padded = " ".repeat(BUFFER_BYTES - shift) + &text;
         let mut scanner = Scanner::new(Box::new(Cursor::new(padded)), 100);
-        assert_eq!(values.map(|_| scanner.value().unwrap()), values);
+        assert_eq!(values.map(|_| scanner.value().unwrap().to_owned()), values);
     }
 }
 
@@ -163,5 +163,12 @@ fn rows_come_before_the_end_of_their_document() {
             Rows::open(Box::new(start.as_bytes().chain(Endless(entry.bytes().cycle()))), &hints)
                 .unwrap();
         assert!((0..10_000).all(|_| rows.next().unwrap().unwrap().value == "1"), "{entry}");
+    }
+}
+
+#[test]
+fn the_length_of_a_string_is_known_without_decoding_it() {
+    for json in [r#""""#, r#""é\\u0041\"""#, r#""\u0041\u00e9\u20ac\ud83d\ude00\n.""#] {
+        assert_eq!(super::text::string_length(json), super::text::string(json).unwrap().len());
     }
 }

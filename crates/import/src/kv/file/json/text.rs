@@ -1,8 +1,11 @@
 //! Reads valid JSON text without building a tree, which could take many times its size and would change the spelling of numbers.
 
+use std::borrow::Cow;
+
 use serde::de::IgnoredAny;
 
-use super::scanner::cause_of;
+/// A longer name of a member is not decoded. No field has such a name.
+const NAME_BYTES_MAX: usize = 64 << 10;
 
 /// The members of an object: the JSON text of each name and value. A map would hide a member that occurs twice.
 pub(super) fn members(object: &str) -> impl Iterator<Item = (&str, &str)> {
@@ -11,20 +14,47 @@ pub(super) fn members(object: &str) -> impl Iterator<Item = (&str, &str)> {
 }
 
 /// The text of a JSON string.
-pub(super) fn string(json: &str) -> Result<String, String> {
-    serde_json::from_str(json)
-        .map_err(|error| format!("a string is not valid JSON: {}", cause_of(&error)))
+pub(super) fn string(json: &str) -> Result<Cow<'_, str>, String> {
+    if !json.contains('\\') {
+        return Ok(json.trim_matches('"').into());
+    }
+    let text = serde_json::from_str(json).map(Cow::Owned);
+    text.map_err(|error| format!("a string is not valid JSON: {}", cause_of(&error)))
 }
 
-/// Removes the white space outside strings.
-pub(super) fn compact(json: &str) -> String {
+/// The length of [`string`], for which no memory is needed.
+pub(super) fn string_length(json: &str) -> usize {
+    let (mut rest, mut length) = (json, 0);
+    while let Some((plain, escape)) = rest.split_once('\\') {
+        let digits = escape.strip_prefix('u').and_then(|digits| digits.get(..4));
+        let code = digits.and_then(|digits| u32::from_str_radix(digits, 16).ok());
+        // Each half of a surrogate pair stands for two bytes.
+        length +=
+            plain.len() + code.map_or(1, |code| char::from_u32(code).map_or(2, char::len_utf8));
+        rest = escape.get(if code.is_some() { 5 } else { 1 }..).unwrap_or_default();
+    }
+    (length + rest.len()).saturating_sub(2)
+}
+
+/// The name of a member.
+pub(super) fn name(json: &str) -> Result<Cow<'_, str>, String> {
+    if json.len() > NAME_BYTES_MAX { Ok(json.trim_matches('"').into()) } else { string(json) }
+}
+
+/// The characters without the white space outside strings.
+pub(super) fn compact(json: &str) -> impl Iterator<Item = char> {
     let (mut is_in_string, mut is_escaped) = (false, false);
-    let keeps = |c: &char| {
+    json.chars().filter(move |c| {
         is_in_string ^= *c == '"' && !is_escaped;
         is_escaped = *c == '\\' && !is_escaped;
         is_in_string || !c.is_ascii_whitespace()
-    };
-    json.chars().filter(keeps).collect()
+    })
+}
+
+/// The message of a parser's error, without its position.
+pub(super) fn cause_of(error: &serde_json::Error) -> String {
+    let message = error.to_string();
+    message.rsplit_once(" at line ").map_or(&*message, |(cause, _)| cause).to_owned()
 }
 
 /// `None`: the object has ended.

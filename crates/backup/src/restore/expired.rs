@@ -11,6 +11,7 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use ringfort_request::ChangeKind;
 
 use super::age::Expiry;
+use super::patches::{KeyHash, Patches};
 use crate::format::{Entry, Manifest};
 
 const RECORDS_MAX: usize = if cfg!(test) { 1 << 12 } else { 1 << 19 };
@@ -56,7 +57,9 @@ struct Record {
     copy: u32,
     /// `None`: the name is deleted, or does not expire.
     due_ms: Option<u64>,
-    bytes: u32,
+    key: KeyHash,
+    key_len: u16,
+    value_len: u32,
     is_message: bool,
 }
 
@@ -76,8 +79,15 @@ impl Deadlines {
         if hash.leading_zeros() < self.halvings {
             return;
         }
-        let bytes = u32::try_from(change.key.len() + change.value_len()).unwrap_or(u32::MAX);
-        let record = Record { shard: *shard, copy: *copy, due_ms, bytes, is_message: id.is_some() };
+        let record = Record {
+            shard: *shard,
+            copy: *copy,
+            due_ms,
+            key: KeyHash::of(&change.key),
+            key_len: change.key.len().try_into().unwrap_or(u16::MAX),
+            value_len: change.value_len().try_into().unwrap_or(u32::MAX),
+            is_message: id.is_some(),
+        };
         let (position, txn) = (change.position, change.txn.clone());
         if self.waiting.len() == WAITING_MAX
             && let Some(oldest) = self.waiting.pop_front()
@@ -104,16 +114,29 @@ impl Deadlines {
     }
 
     pub(super) fn count(&self, manifest: &Manifest, expiry: Expiry) -> Expired {
+        self.count_unwritten(manifest, expiry, &Patches::default())
+    }
+
+    /// Counts only what never takes space in the cluster. A key that `patches` holds is written, and deleted at the end of the restore.
+    pub(super) fn count_unwritten(
+        &self,
+        manifest: &Manifest,
+        expiry: Expiry,
+        patches: &Patches,
+    ) -> Expired {
         let is_estimate = self.has_any && (self.is_estimate || self.halvings > 0);
         let (mut expired, weight) =
             (Expired { is_estimate, ..Expired::default() }, 1_u64 << self.halvings);
-        for Record { shard, copy, due_ms, bytes, is_message } in self.records.values() {
+        for Record { shard, copy, due_ms, key, key_len, value_len, is_message } in
+            self.records.values()
+        {
             let Some((cut, due_ms)) = manifest.cut_of(*shard, *copy).zip(*due_ms) else { continue };
             let is_live = |expiry: Expiry| expiry.is_live(cut, *is_message, due_ms);
-            if is_live(Expiry::AtPoint) && !is_live(expiry) {
+            let is_held = !is_message && patches.holds(*key, *value_len as usize);
+            if is_live(Expiry::AtPoint) && !is_live(expiry) && !is_held {
+                let bytes = u64::from(*key_len) + u64::from(*value_len);
                 *(if *is_message { &mut expired.messages } else { &mut expired.keys }) += weight;
-                expired.bytes =
-                    expired.bytes.saturating_add(weight.saturating_mul((*bytes).into()));
+                expired.bytes = expired.bytes.saturating_add(weight.saturating_mul(bytes));
             }
         }
         expired

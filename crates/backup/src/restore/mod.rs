@@ -377,31 +377,37 @@ impl Prepared<'_> {
 
     /// Returns the number of keys in the range.
     async fn load(&self, mapping: &Mapping, floor: u64) -> Result<u64, Error> {
-        let mut replay = self.input.replay(&self.restore);
         let mut loader = Loader::new(&self.claims, floor, self.restore.rate);
         let reads_source = matches!(self.input, Input::Source(..));
         let (manifest, mut number) = (&self.verified.manifest, 0);
-        let mut held = HeldDeadlines::new(&self.patches, manifest, &mapping.prefix);
         let mut add = async |loader: &mut Loader<'_>, expiry, entry| {
             number += 1;
             let Some(change) = mapping.change(manifest, expiry, entry) else { return Ok(()) };
             loader.add(number, change).await
         };
-        while let Some(entries) = loader.during(replay.next()).await?? {
-            if reads_source && !self.verified.ids.starts_with(&replay.ids) {
-                return Err(Error::Damaged(
-                    "a file of the backup was replaced since it was verified".into(),
-                ));
+        let mut pass = Some(HeldDeadlines::new(&self.patches, manifest, &mapping.prefix));
+        let mut is_first = true;
+        while let Some(mut held) = pass {
+            let mut replay = self.input.replay(&self.restore);
+            while let Some(entries) = loader.during(replay.next()).await?? {
+                if reads_source && !self.verified.ids.starts_with(&replay.ids) {
+                    return Err(Error::Damaged(
+                        "a file of the backup was replaced since it was verified".into(),
+                    ));
+                }
+                let expiry = self.claims.age.expiry(self.restore.host);
+                for mut entry in entries {
+                    held.take_from(&mut entry);
+                    if is_first {
+                        add(&mut loader, expiry, entry).await?;
+                    }
+                }
             }
+            (pass, is_first) = (held.next_pass(), false);
             let expiry = self.claims.age.expiry(self.restore.host);
-            for mut entry in entries {
-                held.take_from(&mut entry);
+            for entry in held.into_entries() {
                 add(&mut loader, expiry, entry).await?;
             }
-        }
-        let expiry = self.claims.age.expiry(self.restore.host);
-        for entry in held.into_entries() {
-            add(&mut loader, expiry, entry).await?;
         }
         loader.finish().await
     }

@@ -152,7 +152,7 @@ impl Needs {
         } else {
             self.room.bytes(&verified.manifest, Expiry::AtPoint).min(whole)
         };
-        let expired = self.deadlines.count(&verified.manifest, expiry);
+        let expired = self.deadlines.count_unwritten(&verified.manifest, expiry, &self.patches);
         let needed = needed
             .saturating_sub(self.packed_bytes)
             .saturating_sub(expired.bytes)

@@ -8,12 +8,12 @@ use bytes::Bytes;
 use prost::Message;
 use ringfort_request::quota::Quota;
 use ringfort_request::{
-    BackupCall, BackupStep, Change, ChangeKind, ClockReadings, Cut, Description, QuotaUsage,
-    RecordedPatch, RestoreClaim, RestoreState, RestoreStep, ShardCut, ShardFigures,
+    BackupCall, BackupStep, Change, ChangeKind, ClockReadings, Cut, Description, NodeCapacity,
+    QuotaUsage, RecordedPatch, RestoreClaim, RestoreState, RestoreStep, ShardCut, ShardFigures,
 };
 use ringfort_types::{Monotonic, Version};
 
-use super::{Restore, Restored, prepare};
+use super::{HeldDeadlines, Restore, Restored, prepare};
 use crate::format::{Entry, Manifest, Start, Writer, salt_with};
 use crate::{
     CallError, Choice, Cluster, Error, Host, MemoryStore, Reply, Sleep, Target, Uncertainty,
@@ -39,6 +39,7 @@ struct Model {
     /// The next load takes this long, and is refused with this status.
     refusal: Cell<Option<(u64, u16)>>,
     quotas: Vec<QuotaUsage>,
+    nodes: Vec<NodeCapacity>,
     /// The cluster has level 8 instead of level 7.
     is_upgraded: bool,
     state: RefCell<RestoreState>,
@@ -49,6 +50,10 @@ struct Model {
 impl Model {
     fn after(age_ms: u64) -> Self {
         Self { age_ms: age_ms.into(), ..Self::default() }
+    }
+
+    fn upgraded() -> Self {
+        Self { is_upgraded: true, ..Self::after(HOUR) }
     }
 
     fn answer(&self, step: BackupStep) -> Result<Vec<u8>, u16> {
@@ -62,6 +67,7 @@ impl Model {
                     value_bytes_max: 1 << 20,
                     request_bytes_max: 1 << 20,
                     quotas: self.quotas.clone(),
+                    nodes: self.nodes.clone(),
                     ..Description::default()
                 };
                 return Ok(description.encode_to_vec());
@@ -335,21 +341,58 @@ async fn expired_keys_need_no_room_in_a_quota() {
     restore(model.options(&source)).await.unwrap();
 }
 
+const LEN: usize = 5000;
+
+/// An item that had one minute left at the cut.
+fn large(name: &str) -> Entry {
+    let mut entry = put(name, 1);
+    entry.change.value = vec![0; LEN].into();
+    entry
+}
+
+fn patch(name: &str, position: u64, minutes: Option<u64>, postpones: bool) -> Entry {
+    let patch = ringfort_request::redis::Patch::unchanged(Version(1), LEN);
+    let mut entry = entry(ChangeKind::Patch, name, position, minutes);
+    entry.change.value = RecordedPatch { old_len: LEN, postpones, patch }.encode();
+    entry
+}
+
+#[tokio::test]
+async fn more_postponed_deadlines_than_fit_into_memory_are_set_in_several_passes() {
+    let names = Vec::from_iter((0..50).map(|number| format!("{}", number * 37 % 50)));
+    let renew = |minutes| names.iter().map(move |name| patch(name, 1, Some(minutes), true));
+    let entries = names.iter().map(|name| large(name)).chain(renew(30)).chain(renew(90));
+    let mut entries = Vec::from_iter(entries);
+    let (source, model) = (backup(&entries).await, Model::upgraded());
+    let prepared = prepare(model.options(&source)).await.unwrap();
+    let mut held = HeldDeadlines::new(&prepared.patches, &prepared.verified.manifest, b"");
+    entries.iter_mut().for_each(|entry| held.take_from(entry));
+    assert_eq!(held.into_entries().count(), 10);
+    prepared.run().await.unwrap();
+    assert!(names.iter().all(|name| model.of(name) == (ChangeKind::Patch, Some(30))));
+    // Each entry and each deadline has one number.
+    assert_eq!(model.state.borrow().loaded, 4 * 50);
+}
+
+#[tokio::test]
+async fn an_expired_key_needs_space_only_if_a_patch_has_postponed_its_deadline() {
+    for postpones in [false, true] {
+        let entries = [large("shop/a"), patch("shop/a", 1, Some(1), postpones)];
+        let figures = |manifest: &mut Manifest| manifest.cut.shards[0].figures.bytes = LEN as u64;
+        let source = backup_with(&entries, Uncertainty::default(), figures).await;
+        let node = NodeCapacity { replicas: 1, room_bytes: 1000, ..NodeCapacity::default() };
+        let model = Model { nodes: vec![node], ..Model::upgraded() };
+        let refusal = restore(model.options(&source)).await.err();
+        assert_eq!(
+            refusal.map(|it| it.to_string().contains("too small")),
+            postpones.then_some(true)
+        );
+    }
+}
+
 #[tokio::test]
 async fn a_patch_that_postpones_a_deadline_finds_the_value_that_has_expired_since() {
     use ChangeKind::{Delete, Patch};
-    const LEN: usize = 5000;
-    let large = |name| {
-        let mut entry = put(name, 1);
-        entry.change.value = vec![0; LEN].into();
-        entry
-    };
-    let patch = |name, position, minutes, postpones| {
-        let patch = ringfort_request::redis::Patch::unchanged(Version(1), LEN);
-        let mut entry = entry(Patch, name, position, minutes);
-        entry.change.value = RecordedPatch { old_len: LEN, postpones, patch }.encode();
-        entry
-    };
     let names = ["renewed", "kept", "ended", "deleted", "renewed too late", "edited"];
     let changes = [
         patch("renewed", 1, Some(30), true),
@@ -365,12 +408,12 @@ async fn a_patch_that_postpones_a_deadline_finds_the_value_that_has_expired_sinc
     let refusal = restore(Model::after(HOUR).options(&source)).await.unwrap_err();
     assert!(refusal.to_string().contains("feature level 8"), "{refusal}");
 
-    let diverged = Model { is_upgraded: true, ..Model::after(HOUR) };
+    let diverged = Model::upgraded();
     diverged.state.borrow_mut().has_diverged = true;
     let failure = restore(diverged.options(&source)).await.unwrap_err();
     assert!(failure.to_string().contains("does not fit the earlier value"), "{failure}");
 
-    let model = Model { is_upgraded: true, ..Model::after(HOUR) };
+    let model = Model::upgraded();
     assert_eq!(restore(model.options(&source)).await.unwrap().expired.keys, 3);
     let gone = (Delete, None);
     assert_eq!(

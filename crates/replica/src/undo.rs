@@ -61,7 +61,7 @@ pub(crate) fn reverse(patch: &Patch, weight: u64) -> Option<(Bytes, u64)> {
     (weight <= patch.len.max(WEIGHT_MIN) as u64).then(|| (record.freeze(), weight))
 }
 
-/// Fetches what [`value_at`] reads. Returns whether that is in memory, except for the end of a long chain.
+/// Fetches what [`value_at`] reads. Returns whether all of that is in memory.
 pub(crate) fn fetch(
     engine: &mut dyn StorageEngine,
     group: GroupId,
@@ -75,11 +75,37 @@ pub(crate) fn fetch(
     // An error is reported when the record is read.
     match engine.head(group, &start).ok().flatten().and_then(|it| it.bytes().first().copied()) {
         Some(PRESENT) => engine.fetch(group, data_key),
-        Some(REVERSE) => {
-            let has_chain = engine.fetch_range(group, Range::new(&start, Some(&end)), FETCHED_ROWS);
-            engine.fetch(group, data_key) && has_chain
-        }
+        Some(REVERSE) if engine.blocks() => fetch_chain(engine, group, data_key, start, &end),
         _ => true,
+    }
+}
+
+/// Fetches a chain part by part, and then the whole value at its end.
+fn fetch_chain(
+    engine: &mut dyn StorageEngine,
+    group: GroupId,
+    data_key: &[u8],
+    mut start: Bytes,
+    end: &[u8],
+) -> bool {
+    loop {
+        let (range, mut last) = (Range::new(&start, Some(end)), None);
+        if !engine.fetch_range(group, range, FETCHED_ROWS) {
+            return false;
+        }
+        let scanned = engine.scan_heads(group, range, FETCHED_ROWS, &mut |key, head| {
+            last = match head.bytes().first() {
+                Some(&REVERSE) => return ScanControl::Continue,
+                Some(&WHOLE) => Some(key.to_vec()),
+                _ => Some(data_key.to_vec()),
+            };
+            ScanControl::Stop
+        });
+        // An error is reported when the chain is read.
+        match scanned.ok().and_then(|it| it.cut_after).filter(|_| last.is_none()) {
+            Some(key) => start = layout::after(&key),
+            None => return engine.fetch(group, last.as_deref().unwrap_or(data_key)),
+        }
     }
 }
 

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use ringfort_disk::{Disk, DiskCompletion, DiskError, DiskRequest, FileName};
 use ringfort_engine::{
     BodyPatch, CompletedFlush, EngineError, EngineStats, Generation, MemoryEngine, Range,
-    Retention, ScanControl, SnapshotId, Staging, StorageEngine, StoreSize, StreamError, Value,
-    WriteBatch, WriteOperation,
+    Retention, ScanControl, Scanned, SnapshotId, Staging, StorageEngine, StoreSize, StreamError,
+    Value, ValueHead, WriteBatch, WriteOperation,
 };
 use ringfort_types::{Applied, GroupId};
 
@@ -27,7 +27,9 @@ pub(crate) struct Counting {
 #[derive(Default)]
 pub(crate) struct ColdCache {
     asked: BTreeSet<(Vec<u8>, bool)>,
-    loaded: BTreeSet<(Vec<u8>, bool)>,
+    pub(crate) loaded: BTreeSet<(Vec<u8>, bool)>,
+    /// If this is set, ranges have to be fetched too, and one fetch reads so many keys.
+    pub(crate) range_rows: Option<usize>,
 }
 
 impl ColdCache {
@@ -78,8 +80,29 @@ impl StorageEngine for Counting {
         is_in_memory
     }
 
-    fn fetch_range(&mut self, _: GroupId, _: Range<'_>, _: usize) -> bool {
-        !self.forgets_ranges
+    fn fetch_range(&mut self, _: GroupId, range: Range<'_>, _: usize) -> bool {
+        let cold = self.cold.as_mut().filter(|cold| cold.range_rows.is_some());
+        !self.forgets_ranges && cold.is_none_or(|cold| cold.fetch(range.start, false))
+    }
+
+    fn scan_heads(
+        &self,
+        group: GroupId,
+        range: Range<'_>,
+        _: usize,
+        visitor: &mut dyn FnMut(&[u8], ValueHead) -> ScanControl,
+    ) -> Result<Scanned, EngineError> {
+        let (mut rows, mut scanned) = (0, Scanned::default());
+        self.scan(group, range, &mut |key, value| {
+            let control = visitor(key, ValueHead::of(value));
+            rows += 1;
+            if self.cold.as_ref().is_some_and(|cold| cold.range_rows == Some(rows)) {
+                scanned.cut_after = Some(Bytes::copy_from_slice(key));
+                return ScanControl::Stop;
+            }
+            control
+        })?;
+        Ok(scanned)
     }
 
     fn create(&mut self, group: GroupId) -> Result<(), EngineError> {

@@ -14,6 +14,7 @@ use ringfort_request::{
 };
 use ringfort_types::{FeatureLevel, Levels, ShardId, Term, Version};
 
+use crate::counting::ColdCache;
 use crate::mirror::{role, step};
 use crate::replica::{Host, at_levels, fresh};
 use crate::support::{Bench, GROUP, delete, key, put};
@@ -224,6 +225,30 @@ fn an_earlier_value_holds_no_more_memory_than_its_length() {
     for change in scene.changes(Reader::Watcher, start).unwrap() {
         assert!(change.value.len() + 100 > Vec::from(change.value).capacity());
     }
+}
+
+#[test]
+fn a_watcher_waits_until_the_whole_chain_and_the_value_at_its_end_are_fetched() {
+    let mut scene = Scene::new(fresh(), LEN);
+    let after = Some(scene.page(Reader::Watcher, None).through);
+    (0..20).for_each(|number| scene.edit(|value| value[number] = 0));
+    scene.run(delete(KEY), Bytes::new());
+    let records = scene.undo_records();
+    let (copy, _) = records.iter().find(|(_, record)| record.len() > LEN).unwrap();
+
+    let selectors = vec![Selector::default()];
+    let read = HistoryRead { selectors, after, bytes_max: 1, ..HistoryRead::default() };
+    let (Host { replica, engine, now, .. }, (mut follow, _)) =
+        (&mut scene.host, read.to_shard(ShardId(0)));
+    engine.cold.insert(ColdCache::default()).range_rows = Some(4);
+    let mut attempt = Attempt { asked: *now, ..Attempt::default() };
+    let is_answered = (0..20).any(|_| {
+        engine.cold.as_mut().unwrap().finish_reads();
+        replica.follow(engine, *now, &mut follow.what, &mut attempt).unwrap() != Attempted::Later
+    });
+    let loaded = &engine.cold.as_ref().unwrap().loaded;
+    assert!(is_answered && loaded.contains(&(copy.clone(), true)));
+    assert_eq!(loaded.iter().filter(|(key, is_value)| key[0] == copy[0] && !is_value).count(), 5);
 }
 
 #[test]

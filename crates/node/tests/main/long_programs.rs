@@ -82,3 +82,40 @@ fn a_long_program_on_a_node_with_lost_files_gets_loading() {
     assert!(reply.starts_with("-LOADING "), "{reply}");
     assert!(reply.contains("were deleted or moved"), "{reply}");
 }
+
+#[test]
+fn small_changes_of_many_pages_are_staged_as_patches() {
+    let mut node =
+        SimNode::start(SimDisk::new(113), options(CreatedGroups::None), Monotonic(1)).unwrap();
+    node.settle().unwrap();
+    let mut run = |sequence, line: String| {
+        let arguments = Vec::from_iter(line.split(' ').map(|word| Bytes::from(word.to_owned())));
+        let request = RedisRequest {
+            session: 1,
+            sequence,
+            programs: Programs::of_commands([arguments]),
+            value_bytes_max: 1 << 20,
+            program_bytes_max: 1000,
+            may_be_long: true,
+            ..RedisRequest::default()
+        };
+        let (now, request) = (node.now, Request::Redis(keys::shard_of(0, SHARDS), request.into()));
+        assert_eq!(node.worker().request(now, &context(now), request, numbered(sequence)), None);
+        node.settle().unwrap();
+        let Some((_, Ok(Response::Shard(answer)))) = node.answers.pop() else {
+            panic!("no answer")
+        };
+        let ShardAnswer::Redis(answer) = *answer else { panic!("another answer") };
+        let stats = node.look().stats().rounds;
+        (answer.replies, stats.long_runs, stats.patches)
+    };
+    let set = |step, value: &str| {
+        let pairs = (0..2000).step_by(step).map(|field| format!(" f{field} {value:x>50}"));
+        format!("HSET h{}", String::from_iter(pairs))
+    };
+    assert_eq!(run(1, set(1, "old")), (":2000\r\n".into(), 1, 0));
+    let (reply, long_runs, patches) = run(2, set(50, "new"));
+    assert!(reply == ":0\r\n" && long_runs == 2 && patches >= 10, "{long_runs} {patches}");
+    let expected = format!("*2\r\n$50\r\n{:x>50}\r\n$50\r\n{:x>50}\r\n", "new", "old");
+    assert_eq!(run(3, "HMGET h f50 f51".into()).0, expected);
+}

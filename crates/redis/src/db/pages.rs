@@ -52,7 +52,7 @@ impl Db<'_> {
             PageWrite::Removed => (None, false),
         };
         self.probe_page(page)?;
-        // The earlier pages would double the memory of a long program.
+        // The earlier pages would double the memory of a long program, so its worker makes the patches when it stages the effects.
         let patches = value.is_some_and(|value| self.may_patch(value)) && !self.is_long();
         let (mut earlier, mut base) = (self.written_page(page), None);
         if earlier.is_none() && (patches || compares) {

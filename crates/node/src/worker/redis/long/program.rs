@@ -20,7 +20,7 @@ use ringfort_replica::command::{
     Piece, ProgramAction, ProgramOwner, ProgramStep, RememberedAnswer, Round,
 };
 use ringfort_replica::{BlockingReads, ProgramPhase, ProgramRecord, Reading, Replica};
-use ringfort_request::redis::{Obstacle, RedisAnswer, RedisRequest};
+use ringfort_request::redis::{Effect, Obstacle, Patch, RedisAnswer, RedisRequest, Store, keys};
 use ringfort_types::{GroupId, Monotonic, SessionId, ShardTime, Term};
 
 use super::replies::{Replies, no_room};
@@ -386,8 +386,9 @@ impl Program {
         let mut piece =
             Piece { number: *pieces, is_reply: !outcome.reply.is_empty(), ..Piece::default() };
         piece.content = outcome.reply.pop_front().unwrap_or_else(|| {
-            let effects;
+            let mut effects;
             (effects, piece.is_last) = outcome.take_effects(piece_bytes);
+            patch_pages(parts, record, &mut effects);
             piece.flushes = piece.is_last && outcome.flushes;
             parts.stats.count_patches(&effects);
             let answers =
@@ -437,6 +438,26 @@ impl Program {
             parts.exemptions,
         )
     }
+}
+
+/// Replaces the changed pages of a piece by patches. The program has not kept the stored pages, which would have doubled its memory, but its
+/// lock has kept them unchanged. A page that has left the engine's cache stays whole.
+fn patch_pages(parts: &mut Parts<'_>, record: &ProgramRecord, effects: &mut [Effect]) {
+    let reading =
+        Reading { is_round: true, blocking_reads: None, sees_locks: false, sees_removals: true };
+    let mut store = parts.replica.redis_reader(parts.engine, parts.now, reading);
+    store.freeze(ShardTime(record.time_ms));
+    for effect in effects {
+        if let Effect::Put { key, value, due } = effect
+            && value.len() >= parts.leader.limits.patched_bytes_min
+            && keys::page_of(key).is_some()
+            && let Ok(Some(stored)) = store.get(key)
+            && let Some(patch) = Patch::between(&stored, value)
+        {
+            *effect = Effect::Patch { key: std::mem::take(key), patch, due: *due };
+        }
+    }
+    parts.events.extend(store.failure.map(Event::Failed));
 }
 
 /// The longest reply that comes in the answer, instead of in pieces.

@@ -135,6 +135,9 @@ pub async fn command(
         let present = Status::of(&record, now, &first);
         let given = Given { record: &record, present: &present, own: &own, rollback, now };
         let (next, effect) = given.decide(command, met.as_ref())?;
+        // The operator has seen a divergence by the next command, unless that only repeats the promotion.
+        let has_diverged = next.has_diverged && command.action == Action::Promote;
+        let next = Record { has_diverged, ..next };
         if dry_run || next == record && record.failure.is_empty() {
             return Ok(Status { effect: Some(effect), ..present });
         }
@@ -358,6 +361,7 @@ impl Given<'_> {
         let mut earlier = self.record.displaced.iter().chain(&self.record.peer);
         let next = Record {
             peer: Some(met.peer.clone()),
+            reader: met.record.reader.clone(),
             displaced: earlier
                 .find(|it| it.origin.cluster_id != met.peer.origin.cluster_id)
                 .cloned(),

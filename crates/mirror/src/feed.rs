@@ -14,10 +14,10 @@ use crate::patience::Patience;
 use crate::record::Peer;
 use crate::shards::Shards;
 
-/// How often the source's shards hear of a mirror that is busy with other shards. They stop waiting for it after twice this time.
-const ANNOUNCE_EVERY: Duration = Duration::from_secs(2);
+/// How often the source's shards hear of a mirror that is busy with other shards. They stop waiting for it after 3 s.
+const ANNOUNCE_EVERY: Duration = Duration::from_secs(1);
 /// How long after its last progress a mirror announces itself. Small reads may pass while pages hang.
-const STALL_MAX: Duration = Duration::from_secs(4);
+const STALL_MAX: Duration = Duration::from_secs(2);
 
 /// The number by which a source tells this mirror from others.
 pub(crate) fn mirror_id(own: &Origin) -> u64 {

@@ -17,11 +17,12 @@ use crate::calls::Host;
 use crate::copy;
 use crate::feed::Feed;
 use crate::follow::{self, gone, read_page, unproven};
+use crate::record::Record;
 use crate::shards::Shards;
 
 /// How long a shard copies before the other shards get their next cut. Otherwise the source could trim history that they need.
 const ROUND_TIME: Duration = Duration::from_secs(1);
-/// How many new copies of one shard a drill tries for one cut.
+/// How many new copies of one shard a mirror without a pairing tries for one cut.
 const COPIES_MAX: u64 = 3;
 
 /// Stages a shard's part of a cut, or else the next pages of its new copy. Returns whether the shard has staged the cut.
@@ -52,18 +53,19 @@ pub(crate) fn without_room(full: &Refusal) -> Refusal {
     Refusal::new(Code::HistoryGone, detail)
 }
 
-/// Passes on whether a drill has staged its cut, unless the source keeps outrunning the new copies. No writer waits for a drill, so further
-/// copies would only load the source.
+/// Passes on whether a mirror has staged its cut, unless the source keeps outrunning the new copies. No writer waits for a mirror that
+/// is not paired, so its further copies would only load the source.
 pub(crate) fn limit_copies<H: Host>(
     shards: &Shards<'_, H>,
+    record: &Record,
     is_staged: bool,
 ) -> Result<bool, Refusal> {
     let mut copies = shards.copies.borrow_mut();
-    if is_staged {
+    if is_staged || !(record.is_drill || record.is_unpaired) {
         copies.clear();
     } else if copies.values().any(|begun| *begun > COPIES_MAX) {
         let detail = format!(
-            "the primary's writes have outrun {COPIES_MAX} new copies of this drill. Raise history.max_bytes there or wait for fewer writes, and run `ringfort mirror start` to try again"
+            "the primary's writes have outrun {COPIES_MAX} new copies, and do not wait for a drill or a mirror that is not paired. Raise history.max_bytes there or wait for fewer writes, and run `ringfort mirror start` to try again"
         );
         return Err(Refusal::new(Code::HistoryGone, detail));
     }

@@ -126,6 +126,12 @@ pub(crate) struct Record {
     /// The source has delayed writes for this mirror in the last round.
     #[prost(bool, tag = 25)]
     pub(crate) slows_source: bool,
+    /// The user as whom the mirror reads the primary. The primary copies the name from the record of its paired mirror.
+    #[prost(string, tag = 26)]
+    pub(crate) reader: String,
+    /// The last command was a promotion that has opened a shard with a wrong value.
+    #[prost(bool, tag = 27)]
+    pub(crate) has_diverged: bool,
 }
 
 /// The cluster that answers at some addresses.
@@ -252,13 +258,14 @@ impl Record {
         problem::decode(&self.problem)
     }
 
-    /// Adds what a cluster that names this one as its partner knows better: its own identity, and a generation that a recovery of this
+    /// Adds what a cluster that names this one as its partner knows better: its own identity and user, and a generation that a recovery of this
     /// cluster has lost.
     pub(crate) fn informed_by(&self, met: &Met, own: &Origin) -> Self {
         let (mut record, theirs) = (self.clone(), &met.record);
         if !theirs.knows(&own.cluster_id) || theirs.is_drill {
             return record;
         }
+        record.reader.clone_from(&theirs.reader);
         if !self.knows(&met.peer.origin.cluster_id) {
             record.peer = Some(met.peer.clone());
         }
@@ -388,6 +395,8 @@ mod tests {
         assert_eq!(stored(b"\x90\x01\x12").unwrap().accounts_stamp, 18);
         let behind = stored(b"\xc0\x01\x18\xc8\x01\x01").unwrap();
         assert_eq!((behind.recopying_shards, behind.slows_source), (24, true));
+        assert_eq!(stored(b"\xd2\x01\x01r").unwrap().reader, "r");
+        assert!(stored(b"\xd8\x01\x01").unwrap().has_diverged);
         let pairing = Record {
             generation: 1,
             is_drill: true,

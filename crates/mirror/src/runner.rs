@@ -1,18 +1,19 @@
 //! Brings a cluster into the state of its record, and changes that record by what the other cluster says.
 
 mod primary;
+mod source;
 
 use std::cell::Cell;
 use std::time::Duration;
 
 use ringfort_request::{
-    Cause, Code, CompleteCut, Controls, ControlsRead, Cut, Intent, Origin, QuotaChange, Refusal,
-    ShardRole, TakeCut,
+    Cause, Code, CompleteCut, Controls, ControlsRead, Cut, Origin, QuotaChange, Refusal, ShardRole,
+    TakeCut,
 };
 use ringfort_types::{FeatureLevel, Monotonic};
 
 use crate::addresses::AddressSearch;
-use crate::calls::{self, Clusters, Host, malformed, meet};
+use crate::calls::{self, Clusters, Host, malformed};
 use crate::feed::Feed;
 use crate::record::{Halt, Peer, Record, State};
 use crate::rollback::{AccountsHistory, Rollback};
@@ -24,12 +25,8 @@ const QUICK: Duration = Duration::from_millis(25);
 const BETWEEN_CUTS: Duration = Duration::from_millis(400);
 const PER_SHARD: Duration = Duration::from_micros(500);
 const SLOW: Duration = Duration::from_secs(1);
-/// How often a shard without changes is read. It records for at least 15 s without a read.
-const KEEP_EVERY: Duration = Duration::from_secs(5);
-/// How often the feature level of the source is checked.
-const LEVEL_EVERY: Duration = Duration::from_secs(5);
-/// How long a source may not name its mirror before that is reported. `mirror start` tells the source only after it has started the mirror.
-const PAIRING_TIME: Duration = Duration::from_secs(3);
+/// How often a shard without changes is read. It records for at least 15 s without a read, but its writers wait for only 3 s.
+const KEEP_EVERY: Duration = Duration::from_secs(2);
 /// The pause after a shard has failed to take its copy of the record, so that such a shard delays the other work only rarely.
 const COPY_RETRY: Duration = Duration::from_secs(30);
 /// During a cut, the status keeps the last problem only if so many cuts in a row have failed. Any failure other than `unavailable` counts
@@ -272,20 +269,6 @@ impl<'a, H: Host> Runner<'a, H> {
         Ok(Duration::ZERO)
     }
 
-    /// A recovered source refuses without a cause. It needs the same remedy as a source that was set back, and gets that cause.
-    async fn explain(&self, refusal: Refusal) -> Refusal {
-        let asks = self.record.role_name() == "mirror" && !problem::is_divergence(&refusal.detail);
-        let Some(known) = self.record.peer.as_ref().filter(|_| asks) else { return refusal };
-        match meet(self.shards.host, &known.urls).await {
-            Ok(met) if met.peer.origin == known.origin => refusal,
-            Ok(met) if self.record.knows(&met.peer.origin.cluster_id) => {
-                Refusal::of(Cause::SourceRolledBack)
-            }
-            Ok(_) => Refusal::of(Cause::SourceReplaced),
-            Err(unreachable) => unreachable,
-        }
-    }
-
     /// A recovery may have set shards back or emptied them, each in its own way. It does not change a record that has survived intact.
     async fn notice_recovery(&mut self, own: &Origin) -> Result<(), Refusal> {
         let record = self.record.clone();
@@ -421,40 +404,9 @@ impl<'a, H: Host> Runner<'a, H> {
     fn feed<'p>(&self, source: &'p Peer, own: &Origin, is_named: bool) -> Feed<'p> {
         let harmless = self.controls_failure.as_ref().map_or("", problem::encode);
         let is_sound = ["", harmless].contains(&self.record.problem.as_str()) && !self.lacks_room;
-        Feed::new(source, own, is_named && !self.record.is_drill && is_sound)
-    }
-
-    async fn note_pairing(&mut self, is_named: bool) -> Result<(), Refusal> {
-        let now = self.shards.host.now();
-        self.unpaired = (!is_named && !self.record.is_drill).then(|| self.unpaired.unwrap_or(now));
-        let lasts = |since| self.record.is_unpaired || now.since(since) >= PAIRING_TIME;
-        let is_unpaired = self.unpaired.is_some_and(lasts);
-        if is_unpaired != self.record.is_unpaired {
-            self.write(Record { is_unpaired, ..self.record.clone() }).await?;
-        }
-        Ok(())
-    }
-
-    fn check_source(&self, theirs: &Record) -> Result<(), Refusal> {
-        match theirs.state() {
-            _ if theirs.generation < self.record.generation => {
-                Err(Refusal::of(Cause::SourceRolledBack))
-            }
-            _ if theirs.generation > self.record.generation => Err(another_history()),
-            State::Serving | State::HandingOver | State::Opening => Ok(()),
-            _ => Err(Refusal::new(Code::Conflict, "the other cluster is no longer the primary")),
-        }
-    }
-
-    /// Refuses a source that is too old. A source can also become too old, by starting from earlier disks.
-    async fn check_level(&mut self, source: &Peer) -> Result<(), Refusal> {
-        let host = self.shards.host;
-        self.refresh_level().await?;
-        if host.now() >= self.level_due {
-            calls::check_floor(&source.call(host, 0, Intent::default()).await?)?;
-            self.level_due = host.now() + LEVEL_EVERY;
-        }
-        Ok(())
+        // A cut that fails again and again must not slow the source with each attempt.
+        let is_retry = self.failed_cuts > 1 && self.controls_failure.is_none();
+        Feed::new(source, own, is_named && !self.record.is_drill && is_sound && !is_retry)
     }
 
     /// Stages a cut in all shards, declares it complete, and applies it. While a shard is copied again, the staged pages wait for a
@@ -487,8 +439,7 @@ impl<'a, H: Host> Runner<'a, H> {
         self.controls_failure = None;
         let is_staged = self.stage(&feed, &cut, keeps).await?;
         if keeps {
-            // An earlier runner that was paused may have stored older users meanwhile.
-            (self.keep_due, self.controls) = (taken + KEEP_EVERY, None);
+            self.keep_due = taken + KEEP_EVERY;
         }
         // The cut was staged under this epoch, and copying the users may take a later epoch.
         let label = self.shards.epoch;
@@ -541,8 +492,8 @@ impl<'a, H: Host> Runner<'a, H> {
             Err(full) if full.code == Code::StorageFull && self.record.recopying_shards > 0 => {
                 Err(recopy::without_room(&full))
             }
-            Ok(()) if self.record.is_drill => recopy::limit_copies(&self.shards, is_staged.get()),
-            result => result.map(|()| is_staged.get()),
+            Ok(()) => recopy::limit_copies(&self.shards, &self.record, is_staged.get()),
+            Err(refusal) => Err(refusal),
         }
     }
 

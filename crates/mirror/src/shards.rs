@@ -33,7 +33,7 @@ pub(crate) struct Shards<'a, H> {
     pub(crate) budget: Budget,
     /// When a page has last arrived, or a shard has last taken a step.
     pub(crate) progressed: Cell<Monotonic>,
-    /// How many new copies each shard has begun. A drill that has staged a cut resets the numbers.
+    /// How many new copies each shard has begun since the last cut that all shards have staged.
     pub(crate) copies: RefCell<BTreeMap<u32, u64>>,
 }
 

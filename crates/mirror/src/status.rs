@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ringfort_request::{Cause, MirrorAnswer, Refusal};
+use ringfort_request::{Cause, MirrorAnswer, MirrorReader, Principal, Refusal};
 use ringfort_types::format_duration;
 use serde::{Deserialize, Serialize};
 
@@ -16,6 +16,7 @@ pub(crate) const LAG_MS_MAX: u64 = 10_000;
 pub const NO_BACKUP_SCHEDULE: &str = "has no backup schedule, because a mirror does not copy the schedule of its primary: see `ringfort backup schedule`";
 pub(crate) const UNKNOWN_ROLE: &str = "this cluster refuses reads and writes, and cannot be backed up, because its survivors have no data, and may have missed that it became a mirror: run `ringfort mirror start --from URL` here if it was a mirror, and otherwise `ringfort mirror promote --accept-loss`";
 const UNPAIRED: &str = "the primary is not paired with this mirror, so it would keep accepting writes after a promotion: run `ringfort mirror start` here to pair them, with --replace-mirror if the primary has another mirror. If another mirror is meant to take over, run `ringfort mirror start --drill` here instead";
+const DIVERGED: &str = "at least one key differed from the old primary when this cluster was promoted, and keeps its wrong value: check your data, or restore a backup. To end this warning, run `ringfort mirror start` on the mirror of this cluster, or `ringfort mirror stop` here if it has none";
 
 /// A cluster's part in a mirror.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,6 +50,9 @@ pub struct Status {
     /// The addresses of the other cluster.
     pub peer: Vec<String>,
     pub peer_cluster_id: Option<String>,
+    /// The user as whom the paired mirror reads this cluster. `None` if this cluster is not the primary of a mirror.
+    #[serde(skip)]
+    pub paired_reader: Option<String>,
     /// During the initial copy, the number of shards that have all their items.
     pub copied_shards: Option<u32>,
     /// A problem that needs an operator, with its remedy.
@@ -111,6 +115,15 @@ impl Status {
         matches!(&*self.state, "opening" | "unconfirmed") && self.problem.is_none()
     }
 
+    /// What this cluster accepts of a reader's claim to be a mirror. Writers wait only for the user of the paired mirror. That user gets
+    /// the odd ids and all others the even ids, so that no other user can replace its proofs.
+    #[must_use]
+    pub fn checked_claim(&self, caller: &Principal, claim: MirrorReader) -> MirrorReader {
+        let is_paired = self.paired_reader.as_deref() == Some(caller.as_str());
+        let id = claim.id << 1 | u64::from(is_paired);
+        MirrorReader { id, is_awaited: claim.is_awaited && is_paired, ..claim }
+    }
+
     /// The lag is the worse of what the wall clock and the first shard's monotonic clock say.
     pub(crate) fn of(record: &Record, unix_ms: u64, first: &MirrorAnswer) -> Self {
         let role = record.role_name();
@@ -133,7 +146,10 @@ impl Status {
         let age_ms = first.age_ms_max.unwrap_or(first.age_ms);
         let lag_ms = (promotable && !record.has_unknown_role())
             .then(|| unix_ms.saturating_sub(record.complete.as_of_unix_ms).max(age_ms));
-        let problem = problem(record, lag_ms.unwrap_or(0));
+        let problem = match problem(record, lag_ms.unwrap_or(0)) {
+            Some(other) if record.has_diverged => Some(format!("{other}. Besides, {DIVERGED}")),
+            problem => problem.or_else(|| record.has_diverged.then(|| DIVERGED.into())),
+        };
         let is_only_unpaired = problem.is_none() && record.is_unpaired;
         let peer_cluster_id = record.peer.as_ref().map(|peer| peer.origin.cluster_id.clone());
         Self {
@@ -152,6 +168,8 @@ impl Status {
             promotable,
             peer: record.peer.iter().flat_map(|peer| peer.urls.clone()).collect(),
             peer_cluster_id: peer_cluster_id.filter(|id| !id.is_empty()),
+            paired_reader: (role == "primary" && record.peer.is_some())
+                .then(|| record.reader.clone()),
             copied_shards: (state == "copying").then_some(record.copied_shards),
             problem: problem.or_else(|| is_only_unpaired.then(|| UNPAIRED.into())),
             failure: Some(record.failure.clone()).filter(|failure| !failure.is_empty()),

@@ -121,6 +121,9 @@ pub struct Description {
     /// The time of that backup's newest reported restore point. 0: it is unknown.
     #[prost(uint64, tag = 24)]
     pub last_backup_unix_ms: u64,
+    /// The user who has made the call. Empty if authentication is off.
+    #[prost(string, tag = 30)]
+    pub caller: String,
 }
 
 /// A quota, and the bytes that count against its limit.

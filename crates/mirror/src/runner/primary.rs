@@ -1,5 +1,6 @@
 //! The runner's work in a cluster that is, becomes or has just been the primary.
 
+use std::cell::Cell;
 use std::time::Duration;
 
 use prost::Message;
@@ -26,7 +27,22 @@ impl<H: Host> Runner<'_, H> {
         if self.record.floor > 0 {
             self.shards.host.change_quotas(QuotaChange::Pause).await?;
         }
-        self.set_roles(ShardRole::Primary).await?;
+        self.claim().await?;
+        let (shards, record, diverges) = (&self.shards, &self.record, Cell::new(false));
+        // The last cut may be applied only now, and a new role makes a shard forget its divergence.
+        let open = async |shard| {
+            shards.catch_up(shard, record.complete).await?;
+            if shards.state(shard).await?.has_diverged && !record.has_diverged {
+                diverges.set(true);
+                return Ok(());
+            }
+            shards.set_role(shard, record, ShardRole::Primary, None).await
+        };
+        let opened = shards.each(&open).await;
+        if diverges.get() {
+            return self.write(Record { has_diverged: true, ..self.record.clone() }).await;
+        }
+        opened?;
         self.write(self.record.entering(State::Serving)).await
     }
 

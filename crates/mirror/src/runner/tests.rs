@@ -10,7 +10,10 @@ use ringfort_request::{
     MirrorAnswer, MirrorStep, Promotion, ShardCut, StoredRecord,
 };
 
+use super::source::PAIRING_TIME;
 use super::*;
+
+mod behind;
 
 /// The length of the source's history. Each page has one change.
 const PAGES: u64 = 10;
@@ -124,7 +127,9 @@ impl Clusters for Model {
             BackupStep::Describe(_) => {
                 let feature_level = if self.is_other_old.get() { 6 } else { 7 };
                 let origin = self.peer().origin;
-                Description { origin, feature_level, ..Description::default() }.encode_to_vec()
+                let caller = "reader".into();
+                Description { origin, feature_level, caller, ..Description::default() }
+                    .encode_to_vec()
             }
             BackupStep::Mirror(_) => {
                 let content = self.theirs.borrow().encode_to_vec().into();
@@ -178,7 +183,7 @@ impl Host for Model {
                 (own.shard.label, own.shard.staged) = (cut.label, None);
                 own.shard.has_diverged = self.diverges.get();
             }
-            MirrorAction::Role(new) => own.shard.role = new.role,
+            MirrorAction::Role(new) => (own.shard.role, own.shard.has_diverged) = (new.role, false),
             other @ MirrorAction::Load(_) => panic!("{other:?}"),
         }
         (own.shard.serial, own.shard.epoch) = (step.serial + 1, step.epoch);
@@ -363,7 +368,7 @@ fn only_a_paired_mirror_whose_calls_succeed_asks_writers_to_wait() {
     let mut runner = Runner::new(&stuck);
     let asks =
         [(); 3].map(|()| round(&mut runner).is_some() && stuck.awaited.take().contains(&true));
-    assert_eq!(asks, [true, true, false]);
+    assert_eq!(asks, [true, false, false]);
 }
 
 #[test]
@@ -518,20 +523,4 @@ fn writers_wait_for_a_mirror_that_only_fails_to_store_quotas() {
     let asks =
         [(); 4].map(|()| round(&mut runner).is_some() && model.awaited.take().contains(&true));
     assert_eq!(asks, [true; 4]);
-}
-
-#[test]
-fn only_a_drill_gives_up_when_its_new_copies_are_outrun() {
-    let following =
-        Record { peer: Some(Peer::default()), ..Record::default().entering(State::Following) };
-    for is_drill in [false, true] {
-        let record = Record { is_drill, ..following.clone() };
-        let model = Model { proves: Some(true), ..Model::with_record(&record) };
-        model.level.set(8);
-        let mut runner = Runner::new(&model);
-        for _ in 0..3 {
-            assert_eq!(round(&mut runner), None);
-        }
-        assert_eq!(round(&mut runner), is_drill.then_some(Code::HistoryGone));
-    }
 }

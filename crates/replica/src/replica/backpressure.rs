@@ -15,18 +15,16 @@ use crate::machine::MachineError;
 use crate::meta::Extent;
 use crate::{history, layout};
 
-/// A mirror counts as present for this long after a read. It reads a shard without changes only every 5 s.
-const PRESENCE: Duration = Duration::from_secs(8);
-/// Writers wait for at most this long without a further read. A mirror that is busy reads each shard every 2 s.
-const SILENCE_MAX: Duration = Duration::from_secs(4);
+/// Writers wait for at most this long after a read. A mirror that is busy reads each shard every second, and any other one every 2 s.
+const PRESENCE: Duration = Duration::from_secs(3);
 /// The unread changes that leave space for items in a page of a copy.
 const COPY_WINDOW_BYTES: u64 = 128 << 10;
 
 #[derive(Debug, Default)]
 pub(super) struct Backpressure {
     mirror: Option<Awaited>,
-    /// When a write first had to wait since the mirror's last read.
-    delayed: Cell<Option<Monotonic>>,
+    /// Whether a write has had to wait since the mirror's last read.
+    has_delayed: Cell<bool>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -65,12 +63,8 @@ impl Backpressure {
         let (bytes_max, total) = (bytes_max(), extent.total);
         let is_behind = total.saturating_sub(sent_bytes) > mirror.window_bytes.min(bytes_max / 2)
             || total.saturating_sub(staged_bytes) > bytes_max / 4 * 3;
-        if !is_behind {
-            return false;
-        }
-        let since = self.delayed.get().unwrap_or(now);
-        self.delayed.set(Some(since));
-        now.since(since) < SILENCE_MAX
+        self.has_delayed.update(|has| has || is_behind);
+        is_behind
     }
 
     /// Takes note of a page for a mirror, and tells that mirror whether writes have waited. The history keeps records for `age_max`.
@@ -86,7 +80,7 @@ impl Backpressure {
         if !is_awaited || page.withheld_bytes.is_some() {
             return Ok(());
         }
-        page.has_delayed_writes = self.delayed.take().is_some();
+        page.has_delayed_writes = self.has_delayed.take();
         if page.is_gone {
             self.mirror = None;
         } else if read.after.is_none() && read.cursor.is_none() {
@@ -189,12 +183,8 @@ mod tests {
 
     #[test]
     fn writers_do_not_wait_for_a_mirror_that_is_silent_or_has_lost_its_changes() {
-        for (seconds, expected) in
-            [([1, 4, 5], [true, true, false]), ([7, 8, 9], [true, false, false])]
-        {
-            let silent = after(&BackupPage::default(), false);
-            assert_eq!(seconds.map(|second| delays(&silent, second, HISTORY_BYTES)), expected);
-        }
+        let silent = after(&BackupPage::default(), false);
+        assert_eq!([2, 3].map(|second| delays(&silent, second, HISTORY_BYTES)), [true, false]);
         let mut trimmed = Extent { total: HISTORY_BYTES, ..Extent::default() };
         trimmed.trimmed.bytes = 1;
         assert!(!after(&BackupPage::default(), false).delays(at(0), &trimmed, || HISTORY_BYTES));

@@ -55,7 +55,7 @@ pub(super) async fn answer_for(
     let shard = ShardId(shard);
     let answer = match step {
         BackupStep::Describe(intent) => {
-            describe(shell, origin, intent.restores).await?.encode_to_vec()
+            describe(shell, context, origin, intent.restores).await?.encode_to_vec()
         }
         BackupStep::GetControls(_) => {
             let (_, accounts) = confirmed_accounts(shell, context.deadline).await?;
@@ -137,6 +137,7 @@ fn origin(shell: &impl NodeView) -> Origin {
 
 async fn describe(
     shell: &impl BackupHandles,
+    context: &Context,
     origin: Origin,
     restored: Option<Bytes>,
 ) -> Result<Description, Refusal> {
@@ -186,6 +187,7 @@ async fn describe(
         encrypts_backups,
         last_backup: last.name,
         last_backup_unix_ms: last.unix_ms,
+        caller: context.principal.as_str().into(),
     })
 }
 

@@ -62,8 +62,12 @@ pub(crate) async fn answer(
 pub(crate) async fn answer_call(
     shell: &impl MirrorHandles,
     context: &Context,
-    call: BackupCall,
+    mut call: BackupCall,
 ) -> Result<Bytes, Refusal> {
+    if let Some(BackupStep::Read(read)) = &mut call.step {
+        let status = shell.mirror().status().unwrap_or_default();
+        read.mirror = read.mirror.map(|claim| status.checked_claim(&context.principal, claim));
+    }
     if matches!(&call.step, Some(BackupStep::Describe(intent)) if intent.restores.is_some()) {
         Box::pin(check_primary(shell, context)).await?;
     }

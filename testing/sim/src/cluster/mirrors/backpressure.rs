@@ -77,7 +77,7 @@ fn writers_wait_within_the_bound_and_only_for_a_paired_mirror_that_answers() {
         }
 
         world.hidden.set(Some(0));
-        world.pause(8 * SECOND).await;
+        world.pause(3 * SECOND).await;
         assert!(write(world, SECOND, None).await < 50 * MILLI, "a mirror that is away");
         world.hidden.set(None);
         assert!(catch_up(world).await);

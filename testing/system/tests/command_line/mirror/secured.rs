@@ -1,12 +1,14 @@
 //! A mirror over TLS, with users.
 
 use prost::Message;
-use ringfort_request::{BACKUP_MEDIA_TYPE, BackupCall, BackupStep, Promotion};
+use ringfort_request::{
+    BACKUP_MEDIA_TYPE, BackupCall, BackupPage, BackupRead, BackupStep, MirrorReader, Promotion,
+};
 use ringfort_testkit::command_line::{executable, run_in};
 use ringfort_testkit::http::Request;
 use ringfort_testkit::{Cluster, ServerOptions};
 
-use crate::command_line::backup::support::{Shell, until};
+use crate::command_line::backup::support::{Shell, cluster, until};
 
 #[test]
 fn a_mirror_takes_the_users_of_its_source_over_tls() {
@@ -125,4 +127,65 @@ fn a_mirror_and_scheduled_backups_work_on_three_nodes_with_authentication() {
     west.run("auth disable --yes").exits(3).says("primary");
     east.ok("mirror switchover --yes");
     assert_eq!(west.ok("kv get k").text(), "v");
+}
+
+#[test]
+fn writers_wait_only_for_the_user_of_the_paired_mirror() {
+    const ROOT: &str = "Basic cm9vdDp0aGUgcGFzc3dvcmQgb2Ygcm9vdA==";
+    const MIRROR: &str = "Basic bWlycm9yOnRoZSBwYXNzd29yZCBvZiByb290";
+    let home = tempfile::tempdir().unwrap();
+    let password = home.path().join("root").to_str().unwrap().to_owned();
+    std::fs::write(&password, "the password of root").unwrap();
+    let sites = [(); 2].map(|()| {
+        cluster(1, |_, options| {
+            options
+                .set("cluster.shards", "1")
+                .set("history.max_bytes", "64KiB")
+                .set("mirror.user", "mirror")
+                .set("mirror.password_file", &password)
+        })
+    });
+    let [east, west] = sites.each_ref().map(|nodes| Shell::new(home.path(), nodes.ports()));
+    east.ok("auth role add mirror --allow backup");
+    east.ok("auth user add mirror --role mirror --new-password-file root");
+    east.ok("auth enable --password-file root");
+    let as_root =
+        |site: &Shell<'_>, line| site.run(&format!("{line} --user root --password-file root"));
+    let start = format!("mirror start --from {}", super::support::url(east.ports[0]));
+    until("the pairing", || as_root(&west, start.clone()).code == 0);
+    as_root(&west, "mirror stop".into()).exits(0);
+
+    let delays_writes = |user| {
+        let read = |after| {
+            let mirror = Some(MirrorReader { is_awaited: true, ..MirrorReader::default() });
+            let (keep_ms, mirror_level) = (60_000, ringfort_types::FeatureLevel::NEWEST.0.into());
+            let read = BackupRead {
+                after,
+                mirror,
+                keep_ms,
+                mirror_level,
+                ..BackupRead::of_this_version()
+            };
+            let call = BackupCall { step: Some(BackupStep::Read(read)), ..BackupCall::default() };
+            let headers = &[("Content-Type", BACKUP_MEDIA_TYPE), ("Authorization", user)];
+            let request = Request {
+                method: "POST",
+                target: "/v1/backup",
+                headers,
+                body: &call.encode_to_vec(),
+            };
+            let answer = east.http().send(&request).unwrap();
+            assert_eq!(answer.status, 200, "{}", answer.text());
+            BackupPage::decode(&answer.body[..]).unwrap()
+        };
+        read(Some(read(None).through));
+        let mut writer = east.http().with_header("Authorization", ROOT);
+        // The first write leaves more than half of the history unread.
+        for value in [&vec![0; 40 << 10][..], b"v"] {
+            assert_eq!(writer.put("k", value).unwrap().status, 200);
+        }
+        read(None).has_delayed_writes
+    };
+    until("a delay for the paired mirror", || delays_writes(MIRROR));
+    assert!(!delays_writes(ROOT));
 }

@@ -3,6 +3,7 @@
 use bytes::{Buf, BufMut, Bytes};
 use prost::Message;
 use ringfort_engine::{StorageEngine, Value};
+use ringfort_request::redis::keys;
 use ringfort_request::{
     BETWEEN_CUTS, Change, ChangeKind, CompleteCut, MIRRORED_VERSION_LIMIT, MirrorAction,
     MirrorAnswer, MirrorPage, MirrorShard, MirrorStep, NewRole, Recopy, RecordedPatch,
@@ -80,7 +81,12 @@ impl Machine {
                 self.intake.record = record;
                 return Ok(self.mirror_reply(true));
             }
-            Some(MirrorAction::Role(new)) if is_next && is_clean => self.set_role(at, new),
+            Some(MirrorAction::Role(new)) if is_next && is_clean => {
+                if self.is_primary() && new.role() == ShardRole::Fenced && !new.is_superseded {
+                    self.repeat_field_clocks(engine, at)?;
+                }
+                self.set_role(at, new);
+            }
             Some(MirrorAction::Load(page)) if follows && is_clean && role == ShardRole::Copying => {
                 self.mirror_changes(engine, at, &page.changes)?;
                 self.intake.mirror.position = page.position.as_ref().map(|cut| stored_cut(at, cut));
@@ -115,6 +121,27 @@ impl Machine {
 
     fn applied_step(&self, at: EntryContext) -> AppliedStep {
         AppliedStep { term: at.term, unconfirmed_at: self.prepared_since }
+    }
+
+    /// Writes the clocks of Redis fields again, unchanged. A mirror's copy of a clock is late by the time that its last write took to
+    /// arrive. This write is read after the fence, so no field that had expired here returns after a switchover.
+    fn repeat_field_clocks(
+        &mut self,
+        engine: &dyn StorageEngine,
+        at: EntryContext,
+    ) -> Result<(), MachineError> {
+        if at.level < FeatureLevel::REDIS_FIGURES || self.next_due.is_none() {
+            return Ok(());
+        }
+        for database in 0..keys::DATABASES {
+            let data_key = layout::data_key(NamespaceId::default(), &keys::field_clock(database));
+            let before = self.before(engine, &data_key, true)?;
+            if let Some(before) = before.filter(|it| it.head.due.is_some()) {
+                let head = Head { version: self.next_version(), due: before.head.due };
+                self.store(&data_key, head, Value::Shared(before.value.clone()), Some(&before));
+            }
+        }
+        Ok(())
     }
 
     fn set_role(&mut self, at: EntryContext, new: &NewRole) {

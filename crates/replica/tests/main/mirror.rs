@@ -1,13 +1,14 @@
 //! The steps of a mirror in one shard.
 
-use bytes::Bytes;
+use std::time::Duration;
 
+use bytes::Bytes;
 use ringfort_engine::{Range, ScanControl, StorageEngine};
 use ringfort_replica::command::{CommandIdentity, PayloadBuilder};
 use ringfort_replica::{ApplyOutput, Reply};
 use ringfort_request::{
-    Change, ChangeKind, CompleteCut, MirrorAction, MirrorPage, MirrorStep, NewRole, Operation,
-    Recopy, ShardAnswer, ShardCut, ShardRole, ShardStep,
+    Change, ChangeKind, CompleteCut, Condition, MirrorAction, MirrorPage, MirrorStep, NewRole,
+    Operation, Recopy, ShardAnswer, ShardCut, ShardRole, ShardStep,
 };
 use ringfort_types::{Entry, FeatureLevel, Index, NamespaceId, Term, Version};
 
@@ -220,4 +221,29 @@ fn a_promotion_forgets_the_closed_range_of_the_last_cut() {
         answer.shard.position.unwrap().figures.restoring.is_some()
     });
     assert_eq!(has_range, [true, false]);
+}
+
+/// A mirror that gets the clock after the fence counts from the fence or later, however late the clock's earlier write arrived.
+#[test]
+fn the_fence_of_a_switchover_writes_the_clocks_of_redis_fields_again() {
+    let clock = |bench: &mut Bench| bench.value("{redis7}~ptc").unwrap();
+    for is_superseded in [false, true] {
+        let mut bench = Bench::new();
+        let (ttl, condition) = (Some(Duration::from_secs(100)), Condition::Always);
+        bench.run(Operation::Put {
+            key: key("{redis7}~ptc"),
+            value: "time".into(),
+            ttl,
+            condition,
+        });
+        let (before, due) = (clock(&mut bench), bench.machine.next_due());
+        bench.now.0 += 500;
+        let fence = NewRole { role: ShardRole::Fenced.into(), is_superseded, ..NewRole::default() };
+        assert!(takes(&mut bench, step(0, 1, MirrorAction::Role(fence))));
+        assert!(takes(&mut bench, step(1, 1, role(ShardRole::Primary))));
+        let after = clock(&mut bench);
+        assert_eq!((after.0 > before.0, after.1), (!is_superseded, before.1));
+        bench.machine.find_next_due(&bench.engine).unwrap();
+        assert_eq!(bench.machine.next_due(), due);
+    }
 }

@@ -262,6 +262,12 @@ pub fn is_timer(key: &[u8]) -> bool {
     matches!(split(key), Some((_, [INTERNAL, name @ ..])) if name.starts_with(TIMERS))
 }
 
+/// The key of a database's clock for the deadlines of fields.
+#[must_use]
+pub fn field_clock(database: u32) -> Bytes {
+    [&tag(database)[..], &[INTERNAL], FIELD_CLOCK].concat().into()
+}
+
 /// Whether a key is a clock for the deadlines of fields. Its own deadline only measures time, so it is never evicted.
 #[inline]
 #[must_use]

@@ -33,6 +33,8 @@ impl Collections {
         let head = CollectionHead::decode(&change.value).map(|(head, _)| head);
         let has_pages = head.is_some_and(|head| head.pages.is_some());
         let is_timed = head.is_some_and(|head| head.has_deadlines) || keys::is_timer(&change.key);
+        // A hash that stays behind keeps its clock.
+        let is_timed = is_timed && change.key.starts_with(prefix);
         if change.kind() == ChangeKind::Put && (is_page || has_pages || is_timed) {
             self.databases.extend(keys::split(&change.key).map(|(database, _)| database));
             self.is_any_restored |= change.key.starts_with(prefix);
@@ -73,7 +75,7 @@ pub(super) async fn check_cluster(
         let (shard, mut cursor) = (keys::shard_of(database, shards).0, Some(Bytes::new()));
         while cursor.is_some() {
             let listed = range::list_prefix(calls, shard, &pages, cursor).await?;
-            let is_part = |key: &[u8]| keys::page_of(key).is_some() || keys::is_timer(key);
+            let is_part = |key: &[u8]| keys::page_of(key).is_some() || replaces_timer(mapping, key);
             if listed.changes.iter().any(|item| is_part(&item.key)) {
                 return Err(refusal(mapping, database, "cluster"));
             }
@@ -81,6 +83,11 @@ pub(super) async fn check_cluster(
         }
     }
     Ok(())
+}
+
+/// Whether a key is a timer that the restore replaces. A restore that leaves the timers alone changes no deadline of another hash.
+fn replaces_timer(mapping: &Mapping, key: &[u8]) -> bool {
+    keys::is_timer(key) && key.starts_with(&mapping.range) && mapping.covers(key)
 }
 
 /// The databases of which the restore reads, writes or leaves out only a part.
@@ -124,6 +131,21 @@ mod tests {
             collections.note(&Change { key, value: value.into(), kind, ..Change::default() }, b"");
             assert_eq!(collections.databases.contains(&3), has_deadlines);
             assert_eq!(collections.check_level(7).is_err(), has_deadlines);
+        }
+    }
+
+    #[test]
+    fn timers_prevent_only_a_restore_that_would_separate_them_from_their_hashes() {
+        let clock = keys::field_clock(3);
+        let change =
+            Change { key: clock.clone(), kind: ChangeKind::Put.into(), ..Change::default() };
+        for (prefix, is_refused) in [("{redis3}/user:", false), ("{redis3}~", true)] {
+            let plan = crate::restore::claims::Plan { prefix: prefix.into(), ..Default::default() };
+            let mapping = Mapping::abandoned(&prefix.into(), &plan);
+            let mut collections = Collections::default();
+            collections.note(&change, prefix.as_bytes());
+            assert_eq!(collections.check(&mapping).is_err(), is_refused);
+            assert_eq!(replaces_timer(&mapping, &clock), is_refused);
         }
     }
 

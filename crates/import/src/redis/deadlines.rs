@@ -1,7 +1,7 @@
 //! The deadlines of the fields of hashes. A field with a deadline is an element with a third word, which has that deadline.
 
 use std::sync::LazyLock;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use redis::{Cmd, Value};
 use ringfort_request::redis::keys::Kind;
@@ -39,11 +39,7 @@ pub(super) async fn ask<'a>(
 }
 
 /// Adds the deadlines in a reply of [`ask`] to the elements, and removes the fields that have expired since they were read.
-pub(super) fn attach(
-    database: Database<'_>,
-    elements: &mut Vec<Element>,
-    reply: Option<Value>,
-) -> Result<(), Stop> {
+pub(super) fn attach(elements: &mut Vec<Element>, reply: Option<Value>) -> Result<(), Stop> {
     if reply.is_none() {
         return Ok(());
     }
@@ -54,13 +50,7 @@ pub(super) fn attach(
         element.extend(deadline.map(|it| it.to_be_bytes().to_vec()));
         ttl != GONE
     });
-    // A following import could not tell a field that has expired in Ringfort from a write of another client.
-    match database.server {
-        Server::Remote(remote) if remote.is_followed && has_any(elements) => Err(Stop::Problem(
-            "fields of the hash have their own times to live, which only an import without --follow copies".into(),
-        )),
-        _ => Ok(()),
-    }
+    Ok(())
 }
 
 /// Whether a reply of [`ask`] has the deadlines of these elements.
@@ -117,10 +107,18 @@ fn ttls_of(reply: Option<Value>, count: usize) -> Result<Vec<i64>, Stop> {
     reply.map_or_else(|| Ok(vec![-1; count]), |reply| parse(Some(reply)))
 }
 
+/// The deadline of a field of a hash.
+pub(super) fn of(element: &Element) -> Option<Instant> {
+    Some(*EPOCH + Duration::from_millis(deadline_ms(element)?))
+}
+
 /// The time that a field of a hash has left, but at least 1.
 fn ttl_ms(element: &Element) -> Option<u64> {
-    let deadline = u64::from_be_bytes(*element.get(2)?.as_array()?);
-    Some(deadline.saturating_sub(now_ms()).max(1))
+    Some(deadline_ms(element)?.saturating_sub(now_ms()).max(1))
+}
+
+fn deadline_ms(element: &Element) -> Option<u64> {
+    Some(u64::from_be_bytes(*element.get(2)?.as_array()?))
 }
 
 fn now_ms() -> u64 {

@@ -14,7 +14,7 @@ use crate::error::{Error, escape};
 pub(super) type Libraries = BTreeMap<Word, Word>;
 
 /// Loads the source's libraries into the target. `own` has the texts that this transfer has copied or found equal. Only those are
-/// replaced without being asked to.
+/// replaced without being asked to, and deleted if the source no longer has them.
 pub(super) async fn copy(transfer: &Transfer, own: &mut Libraries) -> Result<(), Error> {
     if transfer.options.omits_functions || transfer.options.pattern.is_some() {
         return Ok(());
@@ -32,7 +32,7 @@ async fn copy_all(transfer: &Transfer, own: &mut Libraries) -> Result<(), Stop> 
     let (source, target) = transfer.servers();
     let [source, target] = [source, target].map(|server| Database { server, number: 0 });
     let wanted = list(source).await?;
-    if wanted.is_empty() {
+    if wanted.is_empty() && own.is_empty() {
         return Ok(());
     }
     let present = list(target).await?;
@@ -45,11 +45,21 @@ async fn copy_all(transfer: &Transfer, own: &mut Libraries) -> Result<(), Stop> 
         let problem = format!("{target} has another library '{name}', which --replace overwrites");
         return Err(Stop::Problem(problem));
     }
+    // Deletions come first, because a function may have moved into another library.
+    for name in present.keys().filter(|name| !wanted.contains_key(*name) && !is_foreign(name)) {
+        // A request that was repeated may find the library deleted.
+        if let Err(stop) = target.ask::<Word>(command("FUNCTION", ("DELETE", name))).await
+            && list(target).await?.contains_key(name)
+        {
+            return Err(stop);
+        }
+        transfer.host().notice(&format!("the library '{}' is deleted", escape(name)));
+    }
     for (name, text) in changed {
         target.ask::<Word>(command("FUNCTION", ("LOAD", "REPLACE", text))).await?;
         transfer.host().notice(&format!("the library '{}' is copied", escape(name)));
     }
-    own.extend(wanted);
+    *own = wanted;
     Ok(())
 }
 

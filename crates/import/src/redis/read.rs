@@ -70,7 +70,7 @@ pub(super) async fn small(database: Database<'_>, keys: &[Key]) -> Result<Vec<Wh
     let mut replies = deadlines::ask(database, keys).await?.into_iter();
     read.retain_mut(|(_, elements)| {
         let (length, reply) = (elements.len(), replies.next().flatten());
-        deadlines::attach(database, elements, reply).is_ok() && elements.len() == length
+        deadlines::attach(elements, reply).is_ok() && elements.len() == length
     });
     Ok(read)
 }
@@ -151,7 +151,7 @@ impl<'a> Pieces<'a> {
         };
         if key.kind == Kind::Hash {
             let reply = deadlines::ask(database, [(key, &elements[..])].into_iter()).await?.pop();
-            deadlines::attach(database, &mut elements, reply.flatten())?;
+            deadlines::attach(&mut elements, reply.flatten())?;
             self.has_deadlines |= deadlines::has_any(&elements);
         }
         if self.cursor.is_none()

@@ -71,8 +71,7 @@ impl Transfer {
                 };
             }
         }
-        let mut remote = Remote::connect(address, credentials()?)?;
-        remote.is_followed = follows;
+        let remote = Remote::connect(address, credentials()?)?;
         if direction == Direction::Import
             && remote.is_ringfort
             && (follows || options.pattern.is_none())

@@ -40,6 +40,11 @@ impl Writer<'_> {
             if self.is_temporary {
                 return Ok(());
             }
+            if has_deadlines {
+                // The other fields may have expired already.
+                let lasting = run.iter().filter(|it| !deadlines::is_near(it)).cloned();
+                return self.verify(key, 0, &Vec::from_iter(lasting)).await;
+            }
             let length: usize = if key.kind == Kind::List { parse(reply)? } else { 0 };
             self.verify(key, length.saturating_sub(run.len()), run).await
         };

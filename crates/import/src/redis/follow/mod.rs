@@ -14,6 +14,7 @@
 //! - **A key is checked against the ledger before it is changed.** The import ends at the first key that another client has changed.
 
 mod changes;
+mod expiring;
 mod follower;
 mod groups;
 mod ledger;

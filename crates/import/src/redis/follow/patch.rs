@@ -4,7 +4,9 @@
 
 use ringfort_request::redis::keys::Kind;
 
-use super::shadow::{Member, Overlap, Shadow, hash, hash_element};
+use super::expiring::Expiring;
+use super::ledger::Mark;
+use super::shadow::{Member, Overlap, Shadow, hash};
 use crate::redis::key::{ELEMENT_BYTES, Element, Key, Stop, command, send_runs};
 use crate::redis::read::Pieces;
 use crate::redis::server::{Database, Pair};
@@ -28,11 +30,12 @@ impl Content {
         }
     }
 
-    pub(super) fn digest(&self) -> u64 {
-        match self {
-            Self::Elements(shadow) => shadow.digest(),
-            Self::Stream(state) => hash(state),
-        }
+    pub(super) fn mark(&self, Key { deadline, .. }: &Key) -> Mark {
+        let (digest, expiring) = match self {
+            Self::Elements(shadow) => (shadow.digest(), shadow.expiring()),
+            Self::Stream(state) => (hash(state), Expiring::default()),
+        };
+        Mark { digest, deadline: *deadline, expiring }
     }
 }
 
@@ -57,9 +60,7 @@ pub(super) async fn run(
         Kind::String | Kind::List => patch.rewrite(&mut shadow).await?,
         _ => patch.members(&mut shadow).await?,
     }
-    if key.kind != Kind::String
-        && target.ask::<usize>(key.measure(&key.name)).await? != shadow.len()
-    {
+    if key.kind != Kind::String && !shadow.allows_len(target.ask(key.measure(&key.name)).await?) {
         return Err(Stop::Retry(DISTURBED));
     }
     if shadow.len() == 0 { Err(Stop::Gone) } else { Ok(Content::Elements(shadow)) }
@@ -97,9 +98,9 @@ impl Patch<'_> {
             (Pieces::unwatched(source, key.clone()), Vec::new(), 0);
         while let Some(elements) = pieces.next().await? {
             for element in elements {
-                let new = Member { hash: hash_element(key.kind, &element), is_seen: true };
+                let new = Member::of(key.kind, &element, true);
                 match shadow.members.get_mut(&element[0]) {
-                    Some(old) if old.is_seen || old.hash == new.hash => old.is_seen = true,
+                    Some(old) if old.is_seen || old.is_same(&new) => old.is_seen = true,
                     _ => {
                         shadow.members.insert(element[0].clone(), new);
                         bytes += element.iter().map(Vec::len).sum::<usize>();

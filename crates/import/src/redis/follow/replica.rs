@@ -6,8 +6,9 @@ use std::time::{Duration, Instant};
 use futures_util::future::join_all;
 use ringfort_request::redis::keys::{Kind, NAME_BYTES_MAX};
 
+use super::expiring::JITTER;
 use super::groups::{self, Fingerprints};
-use super::ledger::{Author, JITTER, Ledger, Mark};
+use super::ledger::{Author, Ledger, Mark};
 use super::patch::{self, Content};
 use super::shadow::Shadow;
 use crate::error::{Error, escape};
@@ -130,12 +131,12 @@ impl<'a> Replica<'a> {
         let (small, large): (Vec<_>, Vec<_>) = keys.partition(Key::is_small);
         for run in runs(&small, |key| key.bytes) {
             for copy in read::small(self.pair.target, run).await? {
-                self.author(&copy.0.name, Some(Mark::of(&copy)))?;
+                self.author(&copy.0.name, Some(&Mark::of(&copy)))?;
             }
         }
         for Key { name, .. } in large {
             let found = self.read_copy(&name, true).await?;
-            self.author(&name, found.map(|it| it.1))?;
+            self.author(&name, found.as_ref().map(|it| &it.1))?;
         }
         Ok(extra::among(self.pair, names).await?.len())
     }
@@ -212,15 +213,16 @@ impl<'a> Replica<'a> {
                 continue;
             }
             self.shadows.remove(name);
+            let found = found.as_ref();
             let author = self.author(name, found)?;
             let Some(original) = original else {
                 deletes.extend(self.handle_gone(name, found, author).then_some(name));
                 continue;
             };
             let new = Mark::of(&original);
-            match found.map(|found| self.ledger.get(name).unwrap_or(found)) {
-                Some(old) if old.is_same(new) => self.ledger.set(name, Some(old)),
-                Some(old) if author == Author::Other && !self.replaces && !old.is_copy_of(new) => {
+            match found.map(|found| self.ledger.get(name).unwrap_or_else(|| found.clone())) {
+                Some(old) if old.is_same(&new) => self.ledger.set(name, Some(old)),
+                Some(old) if author == Author::Other && !self.replaces && !old.is_copy_of(&new) => {
                     self.problems.insert(name.clone(), KEPT.into());
                 }
                 _ => writes.push(original),
@@ -232,7 +234,7 @@ impl<'a> Replica<'a> {
             compare::small(target, &writes).await
         };
         let results = match write.await {
-            Err(Stop::TooLarge(_)) => vec![None; writes.len()],
+            Err(Stop::TooLarge(_) | Stop::Problem(_)) => vec![None; writes.len()],
             results => results?,
         };
         self.newest = writes.last().map(|it| it.0.name.clone()).or(self.newest.take());
@@ -288,7 +290,7 @@ impl<'a> Replica<'a> {
         if self.ledger.has(&name) && !self.unsettled.contains(&name) {
             // Neither a part of the key nor an earlier state may remain.
             let found = self.read_copy(&name, true).await?;
-            self.author(&name, found.map(|it| it.1))?;
+            self.author(&name, found.as_ref().map(|it| &it.1))?;
             self.pair.target.delete(&[&name]).await?;
             self.ledger.remove(&name);
         }
@@ -300,7 +302,8 @@ impl<'a> Replica<'a> {
         let Pair { source, target } = self.pair;
         let key = read::describe_one(source, name).await?;
         let copy = self.read_copy(name, is_thorough || key.is_none()).await?;
-        let found = copy.as_ref().map(|it| it.1);
+        let found = copy.as_ref().map(|it| it.1.clone());
+        let found = found.as_ref();
         let author = self.author(name, found)?;
         let Some(key) = key else {
             let deletes = self.handle_gone(name, found, author);
@@ -319,7 +322,7 @@ impl<'a> Replica<'a> {
                 },
             )?;
         }
-        let before = self.ledger.get(name).or(found);
+        let before = self.ledger.get(name).or_else(|| found.cloned());
         self.ledger.set(name, None);
         // A patch does not read all entries of a stream, so it cannot start from a stream of unknown origin.
         let is_unknown = key.kind == Kind::Stream && author == Author::Other && self.replaces;
@@ -331,8 +334,8 @@ impl<'a> Replica<'a> {
         if key.deadline.or(found.and_then(|it| it.deadline)).is_some() {
             target.run(|| vec![key.expire(name)]).await?.take(1)?;
         }
-        let mark = Mark { digest: content.digest(), deadline: key.deadline };
-        if !before.is_some_and(|before| before.is_same(mark)) {
+        let mark = content.mark(&key);
+        if !before.is_some_and(|before| before.is_same(&mark)) {
             self.activity.handle_change(name);
         }
         // The earlier time to live may have ended before the new one was set.
@@ -357,7 +360,7 @@ impl<'a> Replica<'a> {
         let (target, shadow) = (self.pair.target, self.shadows.remove(name));
         let Some(key) = read::describe_one(target, name).await? else { return Ok(None) };
         let content = match shadow {
-            Some((shadow, _)) if !is_thorough && shadow.len() == key.length => {
+            Some((shadow, _)) if !is_thorough && shadow.allows_len(key.length) => {
                 Ok(Content::Elements(shadow))
             }
             _ => Content::read(target, &key).await,
@@ -367,7 +370,7 @@ impl<'a> Replica<'a> {
             return Ok(None);
         }
         let content = content?;
-        Ok(Some((key.kind, Mark { digest: content.digest(), deadline: key.deadline }, content)))
+        Ok(Some((key.kind, content.mark(&key), content)))
     }
 
     fn keep(&mut self, name: &Word, shadow: Shadow) {
@@ -378,7 +381,7 @@ impl<'a> Replica<'a> {
     }
 
     /// Notes that the source lacks a key that it has had. Returns whether the copy has to be deleted.
-    fn handle_gone(&mut self, name: &Word, found: Option<Mark>, author: Author) -> bool {
+    fn handle_gone(&mut self, name: &Word, found: Option<&Mark>, author: Author) -> bool {
         if author == Author::Other && !self.replaces {
             self.problems.insert(name.clone(), KEPT.into());
             return false;
@@ -396,7 +399,7 @@ impl<'a> Replica<'a> {
     }
 
     /// Ends the import if the applications seem to use Ringfort already.
-    fn author(&self, name: &[u8], found: Option<Mark>) -> Result<Author, Error> {
+    fn author(&self, name: &[u8], found: Option<&Mark>) -> Result<Author, Error> {
         match self.ledger.author(name, found, Instant::now()) {
             Author::Intruder => Err(Error::Conflict(format!(
                 "another client has changed the key \"{}\" in Ringfort's database {}, or Ringfort has evicted that key. If your applications already use Ringfort, do not import again. Otherwise import again with --replace and --delete-extra",

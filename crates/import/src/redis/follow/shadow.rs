@@ -2,9 +2,12 @@
 
 use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
+use std::time::Instant;
 
 use ringfort_request::redis::keys::Kind;
 
+use super::expiring::{Expiring, JITTER, is_near};
+use crate::redis::deadlines;
 use crate::redis::key::{Element, Word, score, without_cache};
 
 pub(super) struct Shadow {
@@ -16,7 +19,8 @@ pub(super) struct Shadow {
 }
 
 pub(super) struct Member {
-    pub(super) hash: u64,
+    hash: u64,
+    deadline: Option<Instant>,
     /// Whether the running scan of the source has returned the member.
     pub(super) is_seen: bool,
 }
@@ -29,6 +33,16 @@ pub(super) struct Overlap {
     pub(super) length: usize,
 }
 
+impl Member {
+    pub(super) fn of(kind: Kind, element: &Element, is_seen: bool) -> Self {
+        Self { hash: hash_element(kind, element), deadline: deadlines::of(element), is_seen }
+    }
+
+    pub(super) fn is_same(&self, other: &Self) -> bool {
+        self.hash == other.hash && is_near(self.deadline, other.deadline, JITTER)
+    }
+}
+
 impl Shadow {
     pub(super) fn new(kind: Kind) -> Self {
         Self { kind, sequence: Vec::new(), members: HashMap::new() }
@@ -36,11 +50,10 @@ impl Shadow {
 
     pub(super) fn extend(&mut self, elements: &[Element]) {
         for element in elements {
-            let hash = hash_element(self.kind, element);
             if matches!(self.kind, Kind::String | Kind::List) {
-                self.sequence.push(hash);
+                self.sequence.push(hash_element(self.kind, element));
             } else {
-                self.members.insert(element[0].clone(), Member { hash, is_seen: false });
+                self.members.insert(element[0].clone(), Member::of(self.kind, element, false));
             }
         }
     }
@@ -49,14 +62,27 @@ impl Shadow {
         self.sequence.len() + self.members.len()
     }
 
-    /// An estimate of the memory.
-    pub(super) fn bytes(&self) -> usize {
-        8 * self.sequence.len() + self.members.keys().map(|name| 80 + name.len()).sum::<usize>()
+    /// Whether the key can have this length now, because some of its fields may have expired.
+    pub(super) fn allows_len(&self, len: usize) -> bool {
+        let soon = Instant::now() + JITTER;
+        let due = self.members.values().filter(|it| it.deadline.is_some_and(|due| due <= soon));
+        len == self.len() || (self.len() - due.count()..self.len()).contains(&len)
     }
 
-    /// A hash of the type and of all elements.
+    pub(super) fn expiring(&self) -> Expiring {
+        let fields = self.members.values().filter_map(|it| Some((it.hash, it.deadline?)));
+        Expiring::new(fields.collect(), self.len())
+    }
+
+    /// An estimate of the memory.
+    pub(super) fn bytes(&self) -> usize {
+        8 * self.sequence.len() + self.members.keys().map(|name| 96 + name.len()).sum::<usize>()
+    }
+
+    /// A hash of the type and of all elements without a deadline.
     pub(super) fn digest(&self) -> u64 {
-        let members = self.members.values().map(|it| it.hash).fold(0, u64::wrapping_add);
+        let lasting = self.members.values().filter(|it| it.deadline.is_none());
+        let members = lasting.map(|it| it.hash).fold(0, u64::wrapping_add);
         hash(&(self.kind as u8, &self.sequence, members))
     }
 }
@@ -83,11 +109,12 @@ impl Overlap {
 }
 
 /// Equal elements have the same hash, however a server prints them.
-pub(super) fn hash_element(kind: Kind, element: &Element) -> u64 {
+fn hash_element(kind: Kind, element: &Element) -> u64 {
     match kind {
         Kind::String => hash(&without_cache(&element[0])),
         // The addition turns -0 into 0.
         Kind::SortedSet => hash(&(&element[0], score(&element[1]).map(|it| (it + 0.0).to_bits()))),
+        Kind::Hash => hash(&(&element[0], &element[1])),
         _ => hash(element),
     }
 }

@@ -63,8 +63,6 @@ pub(crate) struct Remote {
     pub(crate) is_ringfort: bool,
     /// Whether the server can give the fields of a hash their own times to live.
     pub(crate) has_field_expiry: bool,
-    /// Whether an import follows the changes of this server.
-    pub(crate) is_followed: bool,
 }
 
 impl Remote {
@@ -78,7 +76,6 @@ impl Remote {
             run_id: None,
             is_ringfort: false,
             has_field_expiry: false,
-            is_followed: false,
         };
         remote.connection.replace(Some(remote.open()?));
         let info = remote.check_server()?;

@@ -69,6 +69,42 @@ fn every_kind_of_change_arrives_while_the_import_follows() {
 
 #[test]
 #[ignore = "needs valkey-server"]
+fn fields_keep_their_deadlines_and_a_deleted_library_is_deleted() {
+    let (home, nodes) = (tempfile::tempdir().unwrap(), single());
+    let shell = Shell::new(home.path(), nodes.ports());
+    nodes.await_feature_level().unwrap();
+    let (valkey, database) = (Valkey::start(&shell, ""), Database::of(&shell, 0));
+    let load = |name: &str| {
+        format!(
+            r##"FUNCTION LOAD "#!lua name={name}\nredis.register_function('f', function() end)""##
+        )
+    };
+    valkey.run(&format!("{}\nHSET small a 1 b 2\nHSET large a 1 b 2", load("old")));
+    (0..100).for_each(|field| valkey.run(&format!("HSET large {field} {field:020000}")));
+    valkey.run("HEXPIRE small 5000 FIELDS 1 a\nHEXPIRE large 5000 FIELDS 1 a");
+    let mut import = follow(&shell, &valkey.import(""));
+    let briefly = |name| format!("HSETEX {name} PX 400 FIELDS 1 brief 1\n");
+    change(&valkey, database, &["small", "large", "whole"].map(briefly).concat());
+    until("the expiry", || database.call("HLEN large\nEXISTS whole") == ":102 :0");
+    for name in ["small", "large"] {
+        let ttls = || database.call(&format!("HTTL {name} FIELDS 3 a b brief"));
+        assert!(ttls().starts_with("*3 :49") || ttls().starts_with("*3 :5000"), "{}", ttls());
+        change(
+            &valkey,
+            database,
+            &format!("HPERSIST {name} FIELDS 1 a\nHEXPIRE {name} 890 FIELDS 1 b"),
+        );
+        assert!(ttls().starts_with("*3 :-1 :8") && ttls().ends_with(":-2"), "{}", ttls());
+    }
+    valkey.run(&format!("FUNCTION DELETE old\n{}", load("new")));
+    import.signal(Signal::INT).unwrap();
+    assert_exit(&mut import, 0);
+    let libraries = database.call("FUNCTION LIST");
+    assert!(libraries.contains("new") && !libraries.contains("old"), "{libraries}");
+}
+
+#[test]
+#[ignore = "needs valkey-server"]
 fn a_missed_change_is_copied_again_with_tracking_with_keyspace_events_and_with_neither() {
     let (home, nodes) = (tempfile::tempdir().unwrap(), single());
     let shell = Shell::new(home.path(), nodes.ports());

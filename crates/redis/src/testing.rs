@@ -10,7 +10,7 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 use ringfort_request::redis::{
-    Effect, Listing, Obstacle, RedisAnswer, RedisRequest, Store, Stored, keys,
+    AlarmHints, Effect, Listing, Obstacle, RedisAnswer, RedisRequest, Store, Stored, keys,
 };
 use ringfort_types::limits::{REQUEST_BYTES_MAX_DEFAULT, VALUE_BYTES_MAX_DEFAULT};
 use ringfort_types::{Monotonic, ShardTime, Version};
@@ -319,11 +319,11 @@ impl Server {
 
     /// Removes the expired fields of database 0, and returns their number.
     pub fn reap(&mut self) -> u64 {
-        let (mut fields, mut after) = (0, None);
+        let (mut fields, mut hints) = (0, AlarmHints::unknown());
         loop {
             let mut round = Round::new(self.moment());
             let mut reaper = Reaper::new(&round, 64);
-            let next = reaper.reap(&mut round, (&mut self.store, &mut self.leader), 0, &mut after);
+            let next = reaper.reap(&mut round, (&mut self.store, &mut self.leader), 0, &mut hints);
             self.store.apply(round.finish().to_vec());
             fields += reaper.fields;
             if next.is_none_or(|next| next > self.store.time) {

@@ -100,7 +100,12 @@ impl Orphans {
                 false
             }
             [keys::INTERNAL, keys::PAGES, ..] => old.is_none() || new.is_none(),
-            _ => old.is_some_and(|(_, value)| has_marker(value)) || new.is_some_and(has_marker),
+            _ => {
+                if let (None, [keys::NAMES, name @ ..]) = (new, rest) {
+                    self.alarms.note_removal(database, name);
+                }
+                old.is_some_and(|(_, value)| has_marker(value)) || new.is_some_and(has_marker)
+            }
         };
         if may_change_owner {
             self.note_change(database, key, old, new);

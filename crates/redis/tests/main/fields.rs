@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use ringfort_redis::testing::{Audit, Server};
 use ringfort_redis::{Moment, Reaper, Round};
-use ringfort_request::redis::{Effect, Stored, keys};
+use ringfort_request::redis::{AlarmHints, Effect, Stored, keys};
 use ringfort_types::ShardTime;
 use ringfort_types::random::Random;
 
@@ -144,6 +144,20 @@ fn the_reaper_follows_a_hash_to_its_new_name_and_leaves_nothing() {
 }
 
 #[test]
+fn a_walk_removes_the_alarms_of_deleted_hashes_before_they_ring() {
+    let server = &mut Server::new(1);
+    for name in 0..1000 {
+        server.run(&format!("HSETEX {name} EX 3600 FIELDS 1 a 1"));
+    }
+    let timers = |server: &Server| server.store.keys.keys().filter(|it| keys::is_timer(it)).count();
+    for (command, expected) in [("DEL 7", 2 * 999 + 1), ("FLUSHDB", 0)] {
+        server.run(command);
+        server.reap();
+        assert_eq!(timers(server), expected);
+    }
+}
+
+#[test]
 fn a_round_of_the_reaper_removes_only_a_few_large_fields() {
     let (mut server, value) = (Server::new(1), "v".repeat(1 << 20));
     server.run("HSET h kept 1");
@@ -153,7 +167,7 @@ fn a_round_of_the_reaper_removes_only_a_few_large_fields() {
     server.store.time = ShardTime(2000);
     let mut round = Round::new(Moment { time: server.store.time, unix_ms: server.epoch_ms + 2000 });
     let mut reaper = Reaper::new(&round, 64);
-    reaper.reap(&mut round, (&mut server.store, &mut server.leader), 0, &mut None);
+    reaper.reap(&mut round, (&mut server.store, &mut server.leader), 0, &mut AlarmHints::default());
     server.store.apply(round.finish().to_vec());
     assert!((1..16).contains(&reaper.fields), "{}", reaper.fields);
     assert_eq!(reaper.fields + server.reap(), 16);

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use ringfort_engine::{EngineError, Range, ScanControl, StorageEngine};
+use ringfort_request::redis::keys;
 use ringfort_types::{GroupId, ShardTime, Version};
 
 use super::{Machine, MachineError};
@@ -80,11 +81,19 @@ impl Machine {
     pub fn find_next_due(&mut self, engine: &dyn StorageEngine) -> Result<bool, MachineError> {
         let due_of =
             |key: &[u8]| layout::expiry_due(key).ok_or(MachineError::Malformed("expiry record"));
-        let mut first = None;
-        let cut = self.scan_deadlines(engine, None, layout::EXPIRY_ALL.1, 1, &mut |key, _| {
-            first = Some(due_of(key));
-            ScanControl::Stop
+        let is_clock = |data_key: Bytes| {
+            data_key.get(layout::DATA_PREFIX_BYTES..).is_some_and(keys::is_field_clock)
+        };
+        let (mut first, mut has_other) = (None, false);
+        let (end, rows) = (layout::EXPIRY_ALL.1, self.next_due_rows);
+        let cut = self.scan_deadlines(engine, None, end, rows, &mut |key, _| {
+            first.get_or_insert_with(|| due_of(key));
+            has_other = !layout::parse_expiry_key(key).is_some_and(|(_, key)| is_clock(key));
+            if has_other { ScanControl::Stop } else { ScanControl::Continue }
         })?;
+        self.may_evict = has_other || cut.is_some();
+        self.next_due_rows =
+            if first.is_some() && !has_other { keys::DATABASES as usize + 1 } else { 1 };
         let is_exact = first.is_some() || cut.is_none();
         self.next_due = first.or_else(|| cut.as_deref().map(due_of)).transpose()?;
         Ok(is_exact)

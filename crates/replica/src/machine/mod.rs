@@ -116,6 +116,10 @@ pub struct Machine {
     next_forget: Option<ShardTime>,
     /// No key expires before this time. `None`: no key has a deadline.
     next_due: Option<ShardTime>,
+    /// Whether a key other than the clock of a Redis database may have a deadline.
+    pub(crate) may_evict: bool,
+    /// The number of expiry records that [`Self::find_next_due`] reads from the disk. It has to look beyond the clocks.
+    pub(crate) next_due_rows: usize,
     /// No expiry record is before this key. Scans start here, which skips the records that were deleted.
     due_floor: Bytes,
     removed: Removed,
@@ -219,6 +223,8 @@ impl Machine {
             read_bytes: 0,
             next_forget: None,
             next_due: None,
+            may_evict: false,
+            next_due_rows: 1,
             due_floor: Bytes::from_static(layout::EXPIRY_ALL.0),
             removed: Removed::default(),
             locks: Locks::default(),
@@ -255,6 +261,9 @@ impl Machine {
             machine.large_answers.load(engine, group, meta.time)?;
         }
         while !machine.find_next_due(engine)? {}
+        if machine.next_due_rows > 1 {
+            machine.find_next_due(engine)?;
+        }
         machine.next_forget = machine.first_forget(engine)?;
         Ok(machine)
     }

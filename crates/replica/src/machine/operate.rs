@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use ringfort_engine::{StorageEngine, Value};
-use ringfort_request::redis::keys::may_have_pages;
+use ringfort_request::redis::keys::{is_field_clock, may_have_pages};
 use ringfort_request::{ChangeKind, Done, Step};
 use ringfort_types::limits::VERSION_MAX;
 use ringfort_types::{FeatureLevel, Key, ShardTime, Version};
@@ -304,6 +304,7 @@ impl Machine {
                 self.due_floor = record;
             }
             self.next_due = Some(self.next_due.map_or(due, |next| next.min(due)));
+            self.may_evict = self.may_evict || !is_field_clock(&data_key[DATA_PREFIX_BYTES..]);
         }
     }
 

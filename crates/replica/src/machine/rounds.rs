@@ -2,7 +2,7 @@
 
 use ringfort_engine::StorageEngine;
 use ringfort_request::ChangeKind;
-use ringfort_request::redis::{EffectRef, Effects, Events};
+use ringfort_request::redis::{EffectRef, Effects, Events, keys};
 use ringfort_types::ShardTime;
 
 use super::old_value::OldValue;
@@ -43,15 +43,16 @@ impl Machine {
         // The round has the events of its own commands.
         let events = self.events;
         self.events = events.only(Events::EXPIRED);
+        let mut transient = Vec::new();
         let mut upcoming = round.effects.each().map(EffectRef::key);
         for (position, effect) in round.effects.each().enumerate() {
             if position % WARMED_KEYS == 0 {
                 engine.warm(self.group, &[], &mut upcoming.by_ref().take(WARMED_KEYS));
             }
-            if let (Some(keys), EffectRef::Put { key, .. } | EffectRef::Patch { key, .. }) =
+            if let (Some(written), EffectRef::Put { key, .. } | EffectRef::Patch { key, .. }) =
                 (&mut self.programs.written, effect)
             {
-                keys.insert(round.effects.slice(key));
+                written.insert(round.effects.slice(key));
             }
             match effect {
                 EffectRef::Patch { key, patch, due } => {
@@ -70,12 +71,19 @@ impl Machine {
                         // The round has created the key and removed it again, which `WATCH` has to notice.
                         let revision = self.next_version();
                         self.removals.note(&key[DATA_PREFIX_BYTES..], revision);
+                        transient.push(round.effects.slice(key));
                     }
                 }
                 EffectRef::Publish { channel, message } => {
                     let version = self.next_version();
                     self.publish(channel, version, &round.effects.share(message));
                 }
+            }
+        }
+        // The alarm of a hash may follow the hash among the effects.
+        for key in transient.iter().filter_map(|key| keys::split(&key[DATA_PREFIX_BYTES..])) {
+            if let (database, [keys::NAMES, name @ ..]) = key {
+                self.orphans.alarms.note_removal(database, name);
             }
         }
         self.events = events;

@@ -141,7 +141,7 @@ impl AppliedState {
     /// Whether some key may have a deadline, and can be evicted.
     #[must_use]
     pub fn has_deadlines(&self) -> bool {
-        self.machine.next_due().is_some() && self.machine.is_primary()
+        self.machine.may_evict && self.machine.is_primary()
     }
 
     fn database_locks(&self) -> Vec<(u32, u64)> {

@@ -182,7 +182,7 @@ impl ExpiryTurn<'_> {
         let stamp_due = is_idle && now.since(self.proposals.stamped) >= STAMP_INTERVAL;
         if stamp_due && self.state.machine.next_due().is_some() {
             // The next tick finds it if the engine has to read it from the disk first.
-            if !self.fetch_due(engine, None, 1) {
+            if !self.fetch_due(engine, None, self.state.machine.next_due_rows) {
                 return Ok(());
             }
             self.state.machine.find_next_due(engine)?;

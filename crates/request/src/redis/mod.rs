@@ -1,6 +1,7 @@
 //! What the crates on the path of a Redis command share: the [`keys`] of a database, the messages between a connection and the leader of
 //! its database, and the view of the store on which the leader runs commands. `ringfort_redis` has the protocol and the commands.
 
+mod alarms;
 mod effect;
 mod events;
 pub mod keys;
@@ -12,6 +13,7 @@ mod store;
 mod subscribers;
 mod wire;
 
+pub use alarms::AlarmHints;
 pub use effect::{Effect, EffectRef, Effects};
 pub use events::{Event, Events};
 pub use libraries::{

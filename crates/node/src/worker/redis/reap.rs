@@ -45,8 +45,8 @@ impl<'a> Reaping<'a> {
             if reaper.is_spent(round) || store.failure.is_some() {
                 break;
             }
-            alarms.look(self.time, database, |after| {
-                reaper.reap(round, (&mut *store, &mut *leader), database, after)
+            alarms.look(self.time, database, |hints| {
+                reaper.reap(round, (&mut *store, &mut *leader), database, hints)
             });
         }
         let (bytes, effects) =

@@ -12,7 +12,7 @@ use super::clock::Clock;
 use crate::db::Db;
 use crate::error::Result;
 
-/// An alarm rings after this time, or after the age of its hash if that is longer. So the alarm of a deleted hash is soon removed.
+/// An alarm rings after this time, or after the age of its hash if that is longer. So an alarm also ends if no hint says that it is unused.
 const DELAY_MAX_MS: u64 = 60_000;
 const TIME_DIGITS: usize = 16;
 
@@ -50,6 +50,23 @@ pub(super) fn reset(db: &mut Db<'_>, key: &[u8], next: Option<ShardTime>) -> Res
     let (clock, old) = (Clock::read(db)?, find(db, &name)?);
     clock.renew(db)?;
     Alarm::after(old, clock, due).store(db, &name)
+}
+
+/// Removes the alarms of those of these keys that do not exist, and returns whether there were any.
+pub(super) fn remove_unused(db: &mut Db<'_>, names: &[Bytes]) -> Result<bool> {
+    for name in names {
+        db.prefetch_internal(&by_name(name));
+    }
+    let mut has_removed = false;
+    for name in names.iter().filter(|name| name.len() <= NAME_BYTES_MAX) {
+        if let Some(alarm) = find(db, name)?
+            && !db.exists(name)?
+        {
+            db.set_internal(&alarm.key(name), None)?;
+            has_removed |= db.set_internal(&by_name(name), None)?;
+        }
+    }
+    Ok(has_removed)
 }
 
 /// The time of the alarm with this key.

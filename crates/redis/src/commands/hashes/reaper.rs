@@ -5,8 +5,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use ringfort_request::redis::Store;
-use ringfort_request::redis::keys::{FIELD_ALARMS, Kind};
+use ringfort_request::redis::keys::{FIELD_ALARMS, FIELD_ALARMS_BY_NAME, Kind};
+use ringfort_request::redis::{AlarmHints, Store};
 use ringfort_types::ShardTime;
 
 use super::clock::Clock;
@@ -61,15 +61,14 @@ impl Reaper {
 
     /// Handles the due alarms of a database, once in a round. Returns when the database has to be looked at again, unless it gets a new
     /// alarm before. `None`: the database has no alarm. Both results hold even if the round is lost.
-    ///
-    /// `after` is an internal name up to which the database has no alarm. The reaper advances it, to pass deleted alarms only once.
     pub fn reap(
         &mut self,
         round: &mut Round,
         (store, leader): (&mut dyn Store, &mut Leader),
         database: u32,
-        after: &mut Option<Bytes>,
+        hints: &mut AlarmHints,
     ) -> Option<ShardTime> {
+        let after = &mut hints.after;
         let found = round.run_internal((store, leader), database, |db| find(db, after.as_deref()));
         // After an obstacle, a later round repeats the listing.
         let Ok(found) = found else { return AT_ONCE };
@@ -92,8 +91,57 @@ impl Reaper {
                 }
             }
         }
-        found.next
+        let next = found.next?;
+        let is_done = self.remove_unused(round, (store, leader), database, hints);
+        if is_done { Some(next) } else { AT_ONCE }
     }
+
+    /// Removes the alarms of removed hashes, because no quota counts them. Returns whether nothing was left to do.
+    fn remove_unused(
+        &self,
+        round: &mut Round,
+        (store, leader): (&mut dyn Store, &mut Leader),
+        database: u32,
+        hints: &mut AlarmHints,
+    ) -> bool {
+        let mut has_removed = false;
+        while !self.is_spent(round) {
+            if hints.walk.is_none() && std::mem::take(&mut hints.walks_again) {
+                hints.walk = Some(Bytes::new());
+            }
+            let count = usize::try_from(self.step_fields).unwrap_or(usize::MAX);
+            let rest = hints.removed.len().saturating_sub(count);
+            let (names, walk) = (&hints.removed[rest..], hints.walk.as_deref());
+            if names.is_empty() && walk.is_none() {
+                return !has_removed;
+            }
+            let step = |db: &mut Db<'_>| check_alarms(db, names, walk, count);
+            // After an obstacle, a later round repeats the step.
+            let Ok((found, walk)) = round.run_internal((store, leader), database, step) else {
+                break;
+            };
+            hints.removed.truncate(rest);
+            (has_removed, hints.walk) = (has_removed || found, walk);
+        }
+        false
+    }
+}
+
+/// Checks the alarms of some names, and the next alarms of a walk. Returns whether any was removed, and where the walk continues.
+fn check_alarms(
+    db: &mut Db<'_>,
+    names: &[Bytes],
+    walk: Option<&[u8]>,
+    count: usize,
+) -> Result<(bool, Option<Bytes>)> {
+    let (mut names, mut next) = (names.to_vec(), None);
+    if walk.is_some() {
+        let after = walk.filter(|after| !after.is_empty());
+        let listing = db.internal_names(FIELD_ALARMS_BY_NAME, after, count)?;
+        names.extend(listing.keys.iter().map(|key| key.slice(FIELD_ALARMS_BY_NAME.len()..)));
+        next = listing.resume_after;
+    }
+    Ok((alarms::remove_unused(db, &names)?, next))
 }
 
 fn find(db: &mut Db<'_>, after: Option<&[u8]>) -> Result<Found> {

@@ -37,3 +37,34 @@ fn a_full_node_evicts_neither_the_clock_nor_a_hash_without_a_deadline() {
     assert_eq!(scene.call(scene.leader, "MULTI;EXISTS last;HGET h a;EXEC"), "0 1");
     assert!(scene.run.list_all(keys::PREFIX).unwrap().keys().any(|key| keys::is_field_clock(key)));
 }
+
+#[test]
+fn the_alarms_of_removed_hashes_end_long_before_they_would_ring() {
+    let mut scene = Scene::with(2, 3, |run| run.disk_engines = DiskEngines::everywhere(64 << 10));
+    let set = |name: &str| format!("HSETEX {name} EX 1000 FIELDS 1 a 1");
+    let timers = |scene: &mut Scene| {
+        scene.pass(3 * SECOND);
+        scene.run.list_all(keys::PREFIX).unwrap().keys().filter(|key| keys::is_timer(key)).count()
+    };
+    scene.call(scene.leader, &["kept", "deleted", "expired"].map(set).join(";"));
+    assert_eq!(timers(&mut scene), 7);
+    scene.call(scene.leader, &format!("DEL deleted;PEXPIRE expired 9;{};DEL brief", set("brief")));
+    assert_eq!(timers(&mut scene), 3);
+    scene.call(scene.leader, "FLUSHDB");
+    assert_eq!(timers(&mut scene), 0);
+}
+
+#[test]
+fn the_clock_alone_does_not_make_a_shard_evictable() {
+    let mut scene = Scene::new(0, 3, None);
+    for (command, expected) in
+        [("HSETEX h EX 1000 FIELDS 1 a 1", false), ("SET a 1 EX 864000000", true), ("DEL a", false)]
+    {
+        scene.call(scene.leader, command);
+        scene.pass(2 * SECOND);
+        let machine = &scene.run.machines[scene.leader];
+        let (now, process) = (machine.clock.at(scene.run.now), machine.process.as_ref().unwrap());
+        let is_evictable = process.workers().any(|it| it.eviction_survey(now).evictable > 0);
+        assert_eq!(is_evictable, expected, "{command}");
+    }
+}

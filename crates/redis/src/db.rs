@@ -14,8 +14,8 @@ mod watch;
 use bytes::Bytes;
 use ringfort_request::redis::keys::{self, Kind};
 use ringfort_request::redis::{
-    Activity, Blocked, DatabaseSize, Ending, Events, Library, Listing, Part, RedisRequest,
-    RedisWait, Store, Stored,
+    Activity, Blocked, DatabaseSize, Ending, Events, Library, LibraryNote, Listing, Part,
+    RedisRequest, RedisWait, Store, Stored,
 };
 use ringfort_types::ShardTime;
 use ringfort_types::limits::TTL_MS_MAX;
@@ -67,6 +67,8 @@ pub(crate) struct Running {
     pub(crate) writes_less_if_long: bool,
     /// Whether the program has made a random choice, so that another run on the same data could take another way.
     pub(crate) uses_chance: bool,
+    /// Whether the program has replaced or deleted a library.
+    pub(crate) replaces_library: bool,
     pub(crate) activity: Activity,
     /// Whether the reads of the current command count as hits and misses.
     counts_hits: bool,
@@ -495,10 +497,20 @@ impl<'a> Db<'a> {
         }
     }
 
-    /// The libraries of the functions that the request calls.
-    #[must_use]
-    pub fn libraries(&self) -> &'a [Library] {
-        &self.request.libraries
+    /// The library with a function that the request calls.
+    pub fn library(&mut self, function: &[u8]) -> Result<Option<Library>> {
+        if self.library_note().is_some_and(|note| note.omits_texts) {
+            return Ok(self.leader.libraries.texts.get(function).cloned());
+        }
+        let libraries = &self.request.libraries;
+        self.spend(libraries.iter().map(|it| it.functions.len() as u64).sum())?;
+        let has = |it: &&Library| it.names().any(|own| own.eq_ignore_ascii_case(function));
+        Ok(libraries.iter().find(has).cloned())
+    }
+
+    #[inline]
+    pub(crate) fn library_note(&self) -> Option<&'a LibraryNote> {
+        self.request.library_note.as_deref()
     }
 
     /// Decides whether the further reads of the current command count as hits and misses.

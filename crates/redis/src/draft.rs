@@ -52,7 +52,7 @@ impl Draft {
     }
 
     #[inline]
-    pub(crate) fn into_answer(mut self) -> RedisAnswer {
+    pub(crate) fn into_answer(mut self, library_epoch: u64) -> RedisAnswer {
         // Only the length of an answer counts towards the limits of memory.
         self.replies.shrink_to(SPARE_BYTES + 2 * self.replies.len());
         RedisAnswer {
@@ -63,6 +63,8 @@ impl Draft {
             exceeds_quota: false,
             empty_databases: Vec::new(),
             changed_nothing: self.changed_nothing,
+            library_epoch,
+            copies: 0,
         }
     }
 }

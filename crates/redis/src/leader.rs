@@ -9,6 +9,7 @@ use ringfort_types::random::Random;
 
 use crate::buffer::Buffer;
 use crate::cursors::Cursors;
+use crate::functions::LeaderLibraries;
 use crate::program_limits::{ProgramLimits, out_of_memory, shared_bytes};
 use crate::{Error, OpenTrees, RoundEffects, ScriptHost, TreeGuard};
 
@@ -63,6 +64,8 @@ pub struct Leader {
     pub without: Option<TreeGuard>,
     /// The quotas for which programs compute their growth.
     pub quotas: Arc<Quotas>,
+    /// A long program begins without libraries, so its request has to carry them.
+    pub libraries: LeaderLibraries,
     #[cfg(feature = "lua")]
     pub(crate) interpreter: crate::script::Interpreter,
 }
@@ -92,6 +95,7 @@ impl Leader {
             allows_journals: false,
             without: None,
             quotas: Arc::default(),
+            libraries: LeaderLibraries::default(),
             #[cfg(feature = "lua")]
             interpreter: crate::script::Interpreter::default(),
         }

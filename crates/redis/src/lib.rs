@@ -43,6 +43,7 @@ mod program_limits;
 pub mod pubsub;
 mod quota_growth;
 mod reply;
+mod revocation;
 mod round;
 #[cfg(feature = "lua")]
 mod script;

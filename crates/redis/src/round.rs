@@ -16,7 +16,7 @@ use crate::error::{Error, Result};
 use crate::leader::Moment;
 use crate::program_limits::{Mode, WORK_MAX};
 use crate::reply::{Reply, dispose_reply, put_length};
-use crate::{Leader, QuotaGrowth, command, commands, long, quota_growth, series};
+use crate::{Leader, QuotaGrowth, command, commands, long, quota_growth, revocation, series};
 
 /// A round takes no further program after this many bytes of effects and replies, or after this much work.
 const BYTES_TARGET: usize = 256 << 10;
@@ -144,6 +144,9 @@ impl Round {
         request: &RedisRequest,
         admit: &mut dyn FnMut(Growth) -> Admission,
     ) -> std::result::Result<RedisAnswer, Obstacle> {
+        let library_epoch = request.library_note.as_ref().map_or(0, |note| {
+            leader.libraries.handle_note(note, &request.libraries, &mut leader.random)
+        });
         let mode = if self.allows_long { Mode::FirstAttempt } else { Mode::Short };
         let mut db = Db::new(store, &mut self.buffer, leader, request, self.moment, mode);
         let (mut draft, mut rest) = (Draft::new(request.programs.len()), request.programs.iter());
@@ -203,7 +206,7 @@ impl Round {
                 break;
             }
         }
-        let answer = draft.into_answer();
+        let answer = draft.into_answer(library_epoch);
         self.reply_bytes += answer.bytes();
         Ok(answer)
     }
@@ -331,7 +334,13 @@ fn run_admitted(
 ) -> Result<()> {
     let start = draft.replies.len();
     let result = run_program(db, program, &mut draft.replies);
-    let ending = db.unless_guessed(result)?;
+    let mut ending = db.unless_guessed(result)?;
+    if db.running.replaces_library
+        && let Some(demand) = revocation::demand(db)?
+    {
+        draft.replies.truncate(start);
+        ending = Some(demand);
+    }
     // If only the runs that write were repeated, a script that writes by chance would write too rarely.
     if request.is_trial && db.running.uses_chance {
         return Err(Obstacle::Write.into());
@@ -386,6 +395,9 @@ pub(crate) fn run_program(
     (db.running.is_alone, db.running.resume_after) =
         (!program.is_block && !program.is_whole, program.resume_after.clone());
     db.running.counts_deadlines = program.counts_deadlines;
+    if db.library_note().is_some_and(|note| !db.leader.libraries.can_run(note, program)) {
+        return Ok(Some(Ending::NeedsLibraries(()).into()));
+    }
     let start = out.len();
     for watched in &program.watched {
         if db.has_changed(watched)? {

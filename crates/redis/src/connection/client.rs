@@ -21,6 +21,35 @@ pub struct Client {
     pub subscriptions: usize,
     /// Whether the cluster's feature level is too low for functions.
     pub lacks_functions: bool,
+    pub copies: Copies,
+}
+
+/// How many replicas have synced all writes of a connection, as their leaders have reported.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Copies {
+    /// The database of the latest write, and the copies of that write. They also have the earlier writes of that database.
+    latest: Option<(u32, u32)>,
+    /// The fewest copies among the databases that were written before.
+    earlier: Option<u32>,
+}
+
+impl Copies {
+    /// `None`: no leader has reported a write.
+    #[must_use]
+    pub fn fewest(self) -> Option<u32> {
+        self.latest.map(|(_, copies)| copies.min(self.earlier.unwrap_or(copies)))
+    }
+
+    /// Takes [`RedisAnswer::copies`](ringfort_request::redis::RedisAnswer::copies).
+    #[inline]
+    pub(super) fn note(&mut self, database: u32, copies: u32) {
+        if copies > 0 {
+            if self.latest.is_some_and(|(latest, _)| latest != database) {
+                self.earlier = self.fewest();
+            }
+            self.latest = Some((database, copies));
+        }
+    }
 }
 
 impl Client {
@@ -37,5 +66,21 @@ impl Client {
             databases.all(|all| prefixes.iter().any(|prefix| all.starts_with(prefix)))
         };
         self.grants.as_ref().is_none_or(|it| covers_all(&it.read) && covers_all(&it.write))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_later_write_vouches_only_for_the_earlier_writes_of_its_own_database() {
+        let mut copies = Copies::default();
+        let steps = [(0, 0), (0, 1), (0, 2), (0, 0), (1, 3), (1, 3), (2, 1)];
+        let fewest = steps.map(|(database, count)| {
+            copies.note(database, count);
+            copies.fewest().unwrap_or(0)
+        });
+        assert_eq!(fewest, [0, 1, 2, 2, 2, 2, 1]);
     }
 }

@@ -38,6 +38,8 @@ pub(super) struct Exchange {
     pub(super) request: Arc<RedisRequest>,
     /// Is present if the request may write, and says something about further requests of this kind.
     pub(super) kind: Option<Kind>,
+    /// Whether the request only [prepares](super::errands) the request of the waiting programs.
+    pub(super) is_errand: bool,
     since: Monotonic,
     /// When the leader last refused the request because the database was busy.
     busy: Option<Monotonic>,
@@ -56,6 +58,7 @@ impl Exchange {
         Self {
             request,
             kind: None,
+            is_errand: false,
             since: now,
             busy: None,
             next_attempt: now,

@@ -10,6 +10,7 @@
 //! ```
 
 mod client;
+mod errands;
 mod exchange;
 mod exclusive;
 mod flush_all;
@@ -29,12 +30,12 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use ringfort_request::redis::{
-    Ending, Part, Programs, RedisAnswer, RedisRequest, RedisWait, RedisWoken, keys,
+    Ending, Part, Programs, RedisAnswer, RedisRequest, RedisWait, RedisWoken, Revocation, keys,
 };
 use ringfort_request::{Code, Refusal};
 use ringfort_types::Monotonic;
 
-pub use client::Client;
+pub use client::{Client, Copies};
 use exchange::{Exchange, Verdict};
 pub use exchange::{PATIENCE, error_of};
 use flush_all::FlushAll;
@@ -108,8 +109,9 @@ pub struct Connection {
     download: Option<Download>,
     /// Is present while the only program is that of `FLUSHALL`.
     flush_all: Option<FlushAll>,
-    /// The libraries for the next request. An exchange that exists meanwhile is the lookup's own.
+    /// The libraries for the waiting programs, and what `FUNCTION` has to revoke. Both end with those programs.
     lookup: Option<Box<Lookup>>,
+    revocation: Option<Box<Revocation>>,
     /// The first program has failed as a trial.
     needs_session: bool,
     /// The client has closed its side. The commands that have arrived still run, up to the first blocking one.
@@ -137,6 +139,7 @@ impl Connection {
             download: None,
             flush_all: None,
             lookup: None,
+            revocation: None,
             needs_session: false,
             has_input_ended: false,
             is_stopping: false,
@@ -202,6 +205,8 @@ impl Connection {
                 }
             } else if !self.pipeline.queue.entries.is_empty() {
                 self.send(now, sessions);
+            } else if self.lookup.is_some() || self.revocation.is_some() {
+                (self.lookup, self.revocation) = (None, None);
             } else if self.exclusive.is_some() {
                 if let Some(action) = self.run_exclusive(receivers) {
                     return action;
@@ -224,8 +229,11 @@ impl Connection {
         mut result: Result<RedisAnswer, Refusal>,
     ) {
         let Some(exchange) = &mut self.exchange else { return };
-        let finds_empty = exchange.request.finds_empty;
-        let mut programs = if finds_empty { 1 } else { exchange.request.programs.len() };
+        if exchange.is_errand {
+            return self.handle_errand(now, sessions, result);
+        }
+        let (database, finds_empty) = (exchange.request.database, exchange.request.finds_empty);
+        let programs = if finds_empty { 1 } else { exchange.request.programs.len() };
         match &result {
             Ok(RedisAnswer { ending: Some(Ending::Running(())), .. }) => {
                 return exchange.handle_progress(now);
@@ -240,21 +248,13 @@ impl Connection {
         if let (Some(kind), Ok(answer)) = (exchange.kind, &result) {
             sessions.trials.handle_answer(kind, exchange.request.is_trial, answer);
         }
-        let mut verdict =
-            result.as_ref().err().map(|refusal| exchange.handle_refusal(now, refusal));
+        let verdict = result.as_ref().err().map(|refusal| exchange.handle_refusal(now, refusal));
         if verdict == Some(Verdict::Retry) {
             return;
         }
-        if let Some(lookup) = &mut self.lookup {
-            // A lookup that fails is like a refusal of all waiting programs.
-            programs = self.pipeline.queue.entries.len();
-            if let Ok(answer) = &result {
-                let Err(error) = lookup.finish(&answer.replies, &mut sessions.libraries) else {
-                    self.exchange = None;
-                    return;
-                };
-                verdict = Some(Verdict::Fail(error));
-            }
+        if let Ok(answer) = &result {
+            self.client.copies.note(database, answer.copies);
+            self.note_libraries(now, sessions, answer);
         }
         self.end_exchange(now, sessions, result.as_ref().map_or(0, RedisAnswer::bytes));
         match (result, verdict) {
@@ -407,13 +407,7 @@ impl Connection {
 
     fn send(&mut self, now: Monotonic, sessions: &mut Sessions) {
         let flags = self.pipeline.flags();
-        if flags & Command::OF_FUNCTIONS != 0
-            && self.lookup.is_none()
-            && let Some((lookup, request)) =
-                Lookup::begin(&self.pipeline.queue.programs, &sessions.libraries)
-        {
-            let request = RedisRequest { session: sessions.name_read(), ..request };
-            (self.lookup, self.exchange) = (Some(lookup.into()), Some(Exchange::new(now, request)));
+        if flags & Command::OF_FUNCTIONS != 0 && !self.prepare_functions(now, sessions) {
             return;
         }
         let database = self.database();
@@ -450,21 +444,21 @@ impl Connection {
             piece: None,
             finds_empty,
             is_trial,
-            libraries: self.lookup.take().map_or_default(|lookup| lookup.libraries),
+            ..RedisRequest::default()
         };
+        self.add_libraries(&mut request);
         // `SCRIPT KILL` runs no Lua, so it cannot be what ends a leader.
         request.has_script = has_script && !(request.programs.len() == 1 && is_kill(&request));
         self.exchange.insert(Exchange::new(now, request)).kind = kind;
     }
 
     fn end_exchange(&mut self, now: Monotonic, sessions: &mut Sessions, answer_bytes: usize) {
-        let is_lookup = self.lookup.take().is_some();
-        let Some(Exchange { mut request, .. }) = self.exchange.take() else { return };
+        let Some(Exchange { mut request, is_errand, .. }) = self.exchange.take() else { return };
         if request.is_write() {
             let session = Session { id: request.session, sequence: request.sequence };
             sessions.give_back(now, (request.database, session), answer_bytes);
         }
-        if !request.finds_empty && !is_lookup {
+        if !request.finds_empty && !is_errand {
             std::mem::swap(
                 &mut self.pipeline.queue.programs,
                 &mut Arc::make_mut(&mut request).programs,
@@ -507,7 +501,8 @@ impl Connection {
                 self.finish_first_with(&result.map_or_else(Reply::from, |()| Reply::OK));
             }
             Ending::NeedsSession(()) => self.needs_session = true,
-            Ending::Running(()) => {}
+            Ending::NeedsRevocation(revocation) => self.revocation = Some(revocation.into()),
+            Ending::Running(()) | Ending::NeedsLibraries(()) => {}
         }
     }
 

@@ -21,7 +21,7 @@ const CACHE_BYTES_MAX: usize = 2 << 20;
 /// The usual time of the compiler for each byte, in nanoseconds.
 const COMPILE_WORK: usize = 50;
 const TOO_COMPLEX: Error = Error::of(
-    "ERR the script has too many names, constants or functions for the time limit: pass data in ARGV, or split the script",
+    "ERR the script has too many names, constants or functions for the time limit: pass data in ARGV, or split the script or library",
 );
 /// The estimated time to prepare a run, in nanoseconds.
 const RUN_WORK: usize = 4_000;
@@ -43,8 +43,13 @@ pub(super) fn compiled(db: &mut Db<'_>, id: (Form, Digest), text: &[u8]) -> Resu
         Form::Library => (Flags::default(), source::parse_library(text)?.1),
     };
     meter::measure(db, |db| {
-        meter::spend(COMPILE_WORK * code.len())?;
-        let cost = survey::cost(code)?;
+        // A large library must not make its call long before it is in the cache, or each call would compile it again.
+        meter::spend(COMPILE_WORK * code.len().min(source::BYTES_MAX))?;
+        let mut cost = survey::cost(code)?;
+        if id.0 == Form::Library {
+            // Only a user who decides what all others run can load a library, so its names are taken to be ordinary.
+            cost.work -= cost.collision_work;
+        }
         // The rest of the time is for the survey, and for a new sandbox.
         if cost.work > WORK_MAX * 3 / 4 {
             return Err(TOO_COMPLEX);

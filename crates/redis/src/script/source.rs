@@ -4,7 +4,7 @@ use sha1::{Digest as _, Sha1};
 
 use crate::error::{Error, Result, shown};
 
-/// Within this length, the [survey](super::survey) decides whether a script is compiled.
+/// Within this length of a script, the [survey](super::survey) decides whether a script is compiled.
 pub(super) const BYTES_MAX: usize = 128 << 10;
 /// The estimated time of SHA-1 for each byte, in nanoseconds.
 pub(super) const DIGEST_WORK: usize = 2;

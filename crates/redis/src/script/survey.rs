@@ -30,6 +30,8 @@ const UPVALUES_MAX: u64 = 200;
 pub(super) struct Cost {
     /// In nanoseconds.
     pub(super) work: u64,
+    /// The part of the work that arises only if the names were chosen to collide.
+    pub(super) collision_work: u64,
     pub(super) bytes: u64,
 }
 
@@ -74,11 +76,10 @@ pub(super) fn cost(code: &[u8]) -> Result<Cost> {
     words.dedup();
     let (bytes, different) = (code.len() as u64, words.len() as u64);
     let upvalues = functions * different.min(UPVALUES_MAX);
+    let collision_work = COMPARISON_WORK * uses * different;
     Ok(Cost {
-        work: BYTE_WORK * bytes
-            + TOKEN_WORK * tokens
-            + COMPARISON_WORK * uses * different
-            + UPVALUE_WORK * upvalues,
+        collision_work,
+        work: BYTE_WORK * bytes + TOKEN_WORK * tokens + collision_work + UPVALUE_WORK * upvalues,
         bytes: BYTE_BYTES * bytes + TOKEN_BYTES * tokens + UPVALUE_BYTES * upvalues,
     })
 }

@@ -28,6 +28,11 @@ impl Machine {
     }
 
     #[inline]
+    pub(crate) fn restore_serial(&self) -> u64 {
+        self.intake.restore.serial
+    }
+
+    #[inline]
     pub(crate) fn restore_claim(&self) -> Option<&RestoreClaim> {
         self.intake.restore.claim.as_ref()
     }

@@ -22,6 +22,13 @@ impl AppliedState {
         self.machine.intake.mirror.serial > 0 || self.machine.intake.record.epoch > 0
     }
 
+    /// A number that rises whenever data may have come from elsewhere: with each step of a mirror, and with each stage of a restore.
+    #[inline]
+    #[must_use]
+    pub fn intake_steps(&self) -> u64 {
+        self.machine.intake.mirror.serial.wrapping_add(self.machine.restore_serial())
+    }
+
     /// How far this replica may lag behind the primary cluster. `None` if the copy is not complete, or the wall clock is not known.
     #[inline]
     #[must_use]

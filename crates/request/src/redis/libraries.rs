@@ -74,4 +74,37 @@ pub struct FoundLibraries {
     /// The libraries with those functions, unless the connection has sent the present stamp.
     #[prost(message, repeated, tag = 2)]
     pub libraries: Vec<Library>,
+    /// A [`Revocation`] is under way, so the answer serves only the calls that have arrived before the lookup.
+    #[prost(bool, tag = 3)]
+    pub is_revoking: bool,
+}
+
+/// What a request says about the libraries, besides their texts.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct LibraryNote {
+    /// The stamp of the libraries that the programs call.
+    #[prost(bytes = "bytes", tag = 1)]
+    pub stamp: Bytes,
+    /// The request carries no library, so the leader has to know the libraries with that stamp.
+    #[prost(bool, tag = 2)]
+    pub omits_texts: bool,
+    /// The stamp is from an earlier lookup, and holds only while the leader has this epoch. 0: the calls have had their own lookup.
+    #[prost(fixed64, tag = 3)]
+    pub epoch: u64,
+    /// The leader has to end its epoch. Such a request has no programs.
+    #[prost(bool, tag = 4)]
+    pub revokes: bool,
+    /// The [`Revocation::token`] of a revocation that all leaders have confirmed, or 0.
+    #[prost(fixed64, tag = 5)]
+    pub token: u64,
+}
+
+/// Before a library is replaced or deleted, the leader of each of these databases has to end its epoch.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Revocation {
+    #[prost(fixed64, tag = 1)]
+    pub token: u64,
+    /// One database of each shard.
+    #[prost(uint32, repeated, tag = 2)]
+    pub databases: Vec<u32>,
 }

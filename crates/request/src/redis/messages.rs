@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::libraries::Library;
+use super::libraries::{Library, LibraryNote, Revocation};
 use super::programs::{Programs, Watched};
 
 /// The programs that a connection has received for one database, in their order. Other nodes get the fields that `wire/mod.rs` encodes.
@@ -43,6 +43,7 @@ pub struct RedisRequest {
     pub is_trial: bool,
     /// The libraries of the functions that the programs call.
     pub libraries: Vec<Library>,
+    pub library_note: Option<Box<LibraryNote>>,
 }
 
 impl RedisRequest {
@@ -79,7 +80,7 @@ pub struct RedisAnswer {
     #[prost(uint32, repeated, tag = 2)]
     pub lengths: Vec<u32>,
     /// What the next program has returned instead of a reply.
-    #[prost(oneof = "Ending", tags = "3, 4, 5, 7, 8, 22")]
+    #[prost(oneof = "Ending", tags = "3, 4, 5, 7, 8, 22, 32, 33")]
     pub ending: Option<Ending>,
     /// `None`: there is nothing to report.
     #[prost(message, optional, tag = 6)]
@@ -93,6 +94,12 @@ pub struct RedisAnswer {
     /// Whether a request with a session has had no effect. Is set only if all nodes understand [`RedisRequest::is_trial`].
     #[prost(bool, tag = 21)]
     pub changed_nothing: bool,
+    /// If the request has a [`LibraryNote`]: the leader's epoch. Otherwise 0.
+    #[prost(fixed64, tag = 30)]
+    pub library_epoch: u64,
+    /// At least so many replicas have synced the request's writes, and all earlier writes of the shard. 0: the number is unknown.
+    #[prost(uint32, tag = 31)]
+    pub copies: u32,
 }
 
 impl RedisAnswer {
@@ -140,6 +147,12 @@ pub enum Ending {
     /// The program of a trial would write, or needs a round for another reason. The connection sends the program again with a session.
     #[prost(message, tag = 22)]
     NeedsSession(()),
+    /// The program calls a function, and the leader lacks its library or has another epoch. The connection sends the library.
+    #[prost(message, tag = 32)]
+    NeedsLibraries(()),
+    /// The program would replace or delete a library. The connection sends the program again after the revocation.
+    #[prost(message, tag = 33)]
+    NeedsRevocation(Revocation),
 }
 
 /// A large reply, which the connection fetches piece by piece.

@@ -18,7 +18,7 @@ pub use effect::{Effect, EffectRef, Effects};
 pub use events::{Event, Events};
 pub use libraries::{
     FoundLibraries, FunctionEntry, LIBRARY_INDEX_BYTES_MAX, LIBRARY_TEXT_BYTES_MAX, Library,
-    LibraryEntry, LibraryIndex,
+    LibraryEntry, LibraryIndex, LibraryNote, Revocation,
 };
 pub use messages::{
     Activity, Blocked, Ending, Grants, Part, PieceRequest, RedisAnswer, RedisRequest, RedisWait,

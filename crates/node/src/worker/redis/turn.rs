@@ -168,6 +168,7 @@ impl Turn<'_> {
             self.events.extend(queue.writes.drain(..).map(|it| Event::Refused(it, limit.clone())));
             return false;
         }
+        let copies = replica.map_or(0, copies_min);
         let (mut requests, mut others) = (Vec::with_capacity(queue.writes.len()), Vec::new());
         let mut in_series = 0;
         let ran = self.with_runner(true, |runner, room| {
@@ -189,9 +190,11 @@ impl Turn<'_> {
             }
         });
         self.stats.requests_in_series += in_series;
+        requests.iter_mut().for_each(|(_, answer)| answer.copies = copies);
         for (waiting, ran) in others {
             match ran {
                 Ran::Answered(answer) | Ran::Replayed(answer) => {
+                    let answer = RedisAnswer { copies, ..answer };
                     self.stats.replayed += u64::from(!waiting.is_running);
                     if waiting.is_running {
                         self.rounds.waits.handle_returned(&waiting.request);
@@ -257,6 +260,9 @@ impl Turn<'_> {
         if replica.proposals().active_level() >= FeatureLevel::REDIS_FIGURES {
             rounds.leader.clock_id = Some(rounds.clock_id);
         }
+        rounds.leader.libraries.shards = self.config.shards;
+        rounds.leader.libraries.tenure =
+            replica.raft().leader().term.0.wrapping_add(replica.state().intake_steps());
         rounds.leader.allows_trials = allows_trials(replica);
         rounds.leader.allows_journals = write_back::allows_journals(self.config, replica);
         rounds.leader.without = write_back::missing_guard(self.config.guards);
@@ -341,6 +347,16 @@ impl Turn<'_> {
             self.events.push(Event::RoundIsRefused(ticket, refusal));
         }
     }
+}
+
+/// The fewest replicas that have an entry once it is committed. That holds for the earlier entries and for an entry that is proposed now,
+/// also while the voters change.
+fn copies_min(replica: &Replica) -> u32 {
+    let raft = replica.raft();
+    let configurations = [raft.configuration(), raft.committed_configuration().1];
+    let halves = configurations.into_iter().flat_map(|it| [it.voters(), it.outgoing()]);
+    let majorities = halves.filter(|voters| !voters.is_empty()).map(|voters| voters.len() / 2 + 1);
+    majorities.min().and_then(|count| count.try_into().ok()).unwrap_or(1)
 }
 
 /// Leases may only make reads stale. A trial of `DEL` that missed a key would lose a write.

@@ -14,6 +14,7 @@ use ringfort_request::redis::{
 use crate::db::Db;
 use crate::error::{Error, Result, shown};
 use crate::reply::Reply;
+use crate::revocation;
 use crate::script::source::{self, Digest};
 
 /// The internal name of the index, with which the names of the texts begin too.
@@ -59,7 +60,7 @@ impl Libraries {
 
     /// Adds or replaces a library.
     pub(super) fn put(mut self, db: &mut Db<'_>, entry: LibraryEntry, text: &Bytes) -> Result<()> {
-        self.0.remove(&entry.name);
+        let replaces = self.0.remove(&entry.name).is_some();
         let mut names = BTreeSet::new();
         for function in self.0.values().chain([&entry]).flat_map(|it| &it.functions) {
             if !names.insert(function.name.to_ascii_lowercase()) {
@@ -68,12 +69,15 @@ impl Libraries {
         }
         db.set_internal(&text_name(&entry.name), Some(text.clone()))?;
         self.0.insert(entry.name.clone(), entry);
-        self.write(db)
+        self.write(db)?;
+        db.running.replaces_library |= replaces;
+        Ok(())
     }
 
     pub(super) fn remove(mut self, db: &mut Db<'_>, name: &[u8]) -> Result<()> {
         self.0.remove(name).ok_or(Error::of("ERR Library not found"))?;
         db.set_internal(&text_name(name), None)?;
+        db.running.replaces_library = true;
         self.write(db)
     }
 
@@ -96,11 +100,12 @@ impl Libraries {
     }
 }
 
-/// Finds the libraries with these functions, whose names are in lower case. That takes one read if the caller knows the present stamp.
+/// Finds the libraries with these functions, whose names are in lower case. That takes two reads if the caller knows the present stamp.
 pub(super) fn look_up(db: &mut Db<'_>, known: &[u8], names: &[Bytes]) -> Result<Reply> {
     let stored = db.get_internal(INDEX)?.unwrap_or_default();
     let stamp = stored.slice(..stored.len().min(size_of::<Digest>()));
-    let mut found = FoundLibraries { stamp, libraries: Vec::new() };
+    let is_revoking = db.get_internal(revocation::TOKEN)?.is_some();
+    let mut found = FoundLibraries { stamp, libraries: Vec::new(), is_revoking };
     if found.stamp != known {
         let names = BTreeSet::from_iter(names.iter().map(|name| &name[..]));
         let own_names = |entry: &LibraryEntry| {
@@ -139,6 +144,7 @@ pub(super) fn flush(db: &mut Db<'_>) -> Result<()> {
             db.prefetch_internal(name);
         }
         listing.keys.iter().try_for_each(|name| db.set_internal(name, None).map(drop))?;
+        db.running.replaces_library |= !listing.keys.is_empty();
         after = listing.resume_after;
         if after.is_none() {
             return Ok(());

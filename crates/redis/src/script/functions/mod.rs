@@ -3,7 +3,7 @@
 mod libraries;
 
 use bytes::Bytes;
-use ringfort_request::redis::{FunctionEntry, LibraryEntry, keys};
+use ringfort_request::redis::{FunctionEntry, LIBRARY_TEXT_BYTES_MAX, LibraryEntry, keys};
 
 use self::libraries::Libraries;
 use super::commands::inputs;
@@ -76,10 +76,8 @@ pub(crate) fn function(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
 
 fn call(db: &mut Db<'_>, arguments: &[Bytes], may_write: bool) -> Result<Reply> {
     db.check_any_key()?;
-    let (name, libraries) = (&arguments[0], db.libraries());
-    db.spend(libraries.iter().map(|it| it.functions.len() as u64).sum())?;
-    let library = libraries.iter().find(|it| it.names().any(|own| own.eq_ignore_ascii_case(name)));
-    let library = library.ok_or(NOT_FOUND)?;
+    let name = &arguments[0];
+    let library = db.library(name)?.ok_or(NOT_FOUND)?;
     parse_integer(&arguments[1]).ok_or(Error::of("ERR Bad number of keys provided"))?;
     let inputs = inputs(arguments)?;
     let digest = Digest::try_from(&library.digest[..]).map_err(|_| NOT_FOUND)?;
@@ -94,8 +92,8 @@ fn call(db: &mut Db<'_>, arguments: &[Bytes], may_write: bool) -> Result<Reply> 
 
 /// Many programs load their library at each start, so loading the present text needs no permission.
 fn load(db: &mut Db<'_>, text: &Bytes, replaces: bool) -> Result<Reply> {
-    if text.len() > source::BYTES_MAX {
-        return Err(format!("ERR a library may have at most {} bytes", source::BYTES_MAX).into());
+    if text.len() > LIBRARY_TEXT_BYTES_MAX {
+        return Err(format!("ERR a library may have at most {LIBRARY_TEXT_BYTES_MAX} bytes").into());
     }
     let name = Bytes::copy_from_slice(source::parse_library(text)?.0);
     let libraries = Libraries::read(db)?;

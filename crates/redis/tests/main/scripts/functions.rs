@@ -1,9 +1,12 @@
 //! Functions and their libraries.
 
+use std::fmt::Write;
+use std::time::Duration;
+
 use ringfort_redis::connection::{Action, Sessions};
 use ringfort_redis::testing::{Server, encode_command};
 use ringfort_redis::{Admission, Leader, Moment, Round};
-use ringfort_request::redis::{Grants, RedisRequest, keys};
+use ringfort_request::redis::{Ending, Grants, RedisRequest, keys};
 use ringfort_request::{Code, Refusal};
 use ringfort_types::{Monotonic, ShardTime};
 
@@ -35,17 +38,20 @@ fn next_request(server: &mut Server, sessions: &mut Sessions) -> RedisRequest {
     }
 }
 
-/// Sends commands through a worker with these sessions. Returns their replies, and the size of the answer to their lookup.
-fn through(server: &mut Server, sessions: &mut Sessions, input: &str) -> (String, usize) {
+/// Sends commands through a worker with these sessions. Returns their replies, and the size of each request with its answer.
+fn through(
+    server: &mut Server,
+    (sessions, now): (&mut Sessions, Monotonic),
+    input: &str,
+) -> (String, Vec<usize>) {
     server.connection.input().extend_from_slice(input.as_bytes());
-    let [lookup, _] = [(); 2].map(|()| {
-        let request = next_request(server, sessions);
+    let mut sizes = Vec::new();
+    while let Action::Send { request, .. } = server.connection.poll(now, sessions, &|_| 0) {
         let answer = server.execute(&request);
-        let bytes = answer.replies.len();
-        server.connection.handle_answer(Monotonic(0), sessions, Ok(answer));
-        bytes
-    });
-    (String::from_utf8(std::mem::take(server.connection.output())).unwrap(), lookup)
+        sizes.push(request.bytes() + answer.bytes());
+        server.connection.handle_answer(now, sessions, Ok(answer));
+    }
+    (String::from_utf8(std::mem::take(server.connection.output())).unwrap(), sizes)
 }
 
 #[test]
@@ -67,22 +73,65 @@ fn functions_get_the_recorded_replies_in_rounds_and_in_long_programs() {
 }
 
 #[test]
-fn another_worker_sees_each_change_and_fetches_a_text_only_once() {
+fn another_worker_sees_each_change_and_then_calls_with_one_small_request() {
     let (server, other) = (&mut Server::new(1), &mut Sessions::new(2));
     let (calls, padding) = ("FCALL a 0\r\nPING\r\nFCALL b 0\r\n", " ".repeat(10_000));
+    let mut send = |server: &mut Server| through(server, (other, Monotonic(0)), calls);
     load(server, &library("b", "return 0"));
-    for number in 1..=2 {
+    for number in 1..=3 {
         load(server, &library("a", &format!("return {number}{padding}")));
+        if number == 3 {
+            server.leader = Leader::new(number);
+        }
+        let [(first, _), .., (last, sizes)] = [(); 3].map(|()| send(server));
         let expected = format!(":{number}\r\n+PONG\r\n:0\r\n");
-        let [first, second] = [(); 2].map(|()| through(server, other, calls));
-        assert_eq!([first.0, second.0], [expected.clone(), expected]);
-        assert!(first.1 > 10_000 && second.1 < 100, "{}, {}", first.1, second.1);
-        server.leader = Leader::new(number);
+        assert_eq!([first, last], [expected.clone(), expected]);
+        assert!(matches!(sizes[..], [..2000]), "{sizes:?}");
     }
     server.run("FUNCTION DELETE a");
-    assert_eq!(through(server, other, calls).0, "-ERR Function not found\r\n+PONG\r\n:0\r\n");
+    assert_eq!(send(server).0, "-ERR Function not found\r\n+PONG\r\n:0\r\n");
     server.run("FUNCTION FLUSH");
-    assert_eq!(through(server, other, "FCALL b 0\r\n").0, "-ERR Function not found\r\n");
+    assert_eq!(send(server).0.matches("Function not found").count(), 2);
+}
+
+#[test]
+fn a_lookup_serves_later_calls_neither_during_a_revocation_nor_after_ten_seconds() {
+    let (server, other) = (&mut Server::new(1), &mut Sessions::new(2));
+    let mut requests = |server: &mut Server, seconds| {
+        let now = Monotonic(0) + Duration::from_secs(seconds);
+        let (reply, sizes) = through(server, (other, now), "FCALL_RO a 0\r\n");
+        assert_eq!(reply, ":1\r\n");
+        sizes.len()
+    };
+    let function = "{function_name='a', flags={'no-writes'}, callback=function() return 1 end}";
+    load(server, &format!("#!lua name=a\nredis.register_function{function}"));
+    assert_eq!([0, 0, 9, 10, 10].map(|seconds| requests(server, seconds)), [2, 2, 1, 2, 1]);
+
+    // The client of this command is lost before its revocation is complete.
+    server.connection.input().extend_from_slice(b"FUNCTION DELETE a\r\n");
+    let deletion = next_request(server, &mut Sessions::new(3));
+    assert!(matches!(server.execute(&deletion).ending, Some(Ending::NeedsRevocation(_))));
+    server.connection = Server::connect();
+    assert_eq!([20; 3].map(|seconds| requests(server, seconds)), [2, 2, 2]);
+    server.store.time = ShardTime(3_600_000);
+    assert_eq!([20; 2].map(|seconds| requests(server, seconds)), [2, 1]);
+}
+
+#[test]
+fn a_change_whose_revocation_is_refused_has_no_effect() {
+    let (server, sessions) = (&mut Server::new(1), &mut Sessions::new(2));
+    load(server, &library("a", "return 1"));
+    server.connection.input().extend_from_slice(b"FUNCTION FLUSH\r\n");
+    let request = next_request(server, sessions);
+    let answer = server.execute(&request);
+    server.connection.handle_answer(Monotonic(0), sessions, Ok(answer));
+    assert!(next_request(server, sessions).programs.is_empty());
+    server.connection.handle_answer(
+        Monotonic(0),
+        sessions,
+        Err(Refusal::new(Code::Internal, "no")),
+    );
+    assert_eq!(server.run("FCALL a 0"), "-ERR no\r\n:1\r\n");
 }
 
 #[test]
@@ -96,14 +145,35 @@ fn a_pipeline_keeps_the_order_of_loads_and_calls() {
 }
 
 #[test]
-fn a_refused_lookup_fails_each_waiting_program_and_runs_none() {
+fn a_refused_lookup_fails_only_the_programs_that_call_a_function() {
     let (server, sessions) = (&mut Server::new(1), &mut Sessions::new(2));
-    server.connection.input().extend_from_slice(b"SET a 1\r\nFCALL a 0\r\n");
+    let input = "INCR a\r\nFCALL a 0\r\nMULTI\r\nINCR a\r\nFCALL a 0\r\nEXEC\r\nINCR a\r\n";
+    server.connection.input().extend_from_slice(input.as_bytes());
     assert!(!next_request(server, sessions).is_write());
-    let refusal = Refusal::new(Code::NotPrimary, "a mirror");
-    server.connection.handle_answer(Monotonic(0), sessions, Err(refusal));
-    let replies = server.run("EXISTS a");
-    assert_eq!(Vec::from_iter(replies.lines().map(|it| &it[..2])), ["-R", "-R", ":0"], "{replies}");
+    server.connection.handle_answer(
+        Monotonic(0),
+        sessions,
+        Err(Refusal::new(Code::Internal, "no")),
+    );
+    let replies = server.run("FCALL a 0").replace("\r\n", " ");
+    assert_eq!(replies, ":1 -ERR no +OK +QUEUED +QUEUED -ERR no :2 -ERR Function not found ");
+}
+
+#[test]
+fn a_large_library_is_loaded_and_runs_without_becoming_long() {
+    let (server, text) = (&mut Server::new(1), &mut "#!lua name=a\n".to_owned());
+    server.allows_long = true;
+    for number in 0..800 {
+        let comment = "-- This function adds its number to a key.\n".repeat(12);
+        let body = format!("local sum = redis.call('incrby', keys[1], {number}) return sum");
+        writeln!(text, "{comment}redis.register_function('f{number}', function(keys) {body} end)")
+            .unwrap();
+    }
+    assert!(text.len() > 480 << 10);
+    assert_eq!(load(server, text), "$a");
+    server.leader = Leader::new(2);
+    assert_eq!(server.run("FCALL f799 1 sum\r\nFCALL f1 1 sum"), ":799\r\n:800\r\n");
+    assert_eq!(server.slices, 0);
 }
 
 #[test]
@@ -148,7 +218,7 @@ fn changes_need_the_grant_of_the_libraries_and_a_call_has_the_grants_of_its_call
 fn libraries_are_bounded_and_a_refused_library_changes_nothing() {
     let server = &mut Server::new(1);
     let large = |name: &str, kib: usize| library(name, &format!("--[[{}]]", "x".repeat(kib << 10)));
-    assert_has(&load(server, &large("a", 128)), "a library may have at most");
+    assert_has(&load(server, &large("a", 2048)), "a library may have at most");
     for name in (0..16).map(|number| format!("f{number}")) {
         assert_eq!(load(server, &large(&name, 127)), format!("${name}"));
     }
@@ -205,7 +275,7 @@ fn what_is_not_supported_is_refused_by_name() {
     }
     assert_has(
         &server.run("MULTI\r\nFUNCTION FLUSH\r\nDISCARD"),
-        "not allowed inside a transaction",
+        "'function' not allowed inside a transaction",
     );
     server.connection.client.lacks_functions = true;
     assert_eq!(server.run("FUNCTION LIST\r\nFCALL a 0").matches("feature level 8").count(), 2);

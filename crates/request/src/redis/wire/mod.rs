@@ -52,6 +52,7 @@ impl Message for RedisRequest {
             20 => bool::merge(kind, &mut self.finds_empty, buf, ctx),
             21 => bool::merge(kind, &mut self.is_trial, buf, ctx),
             22 => message::merge_repeated(kind, &mut self.libraries, buf, ctx),
+            30 => message::merge(kind, self.library_note.get_or_insert_default(), buf, ctx),
             _ => skip_field(kind, tag, buf, ctx),
         }
     }
@@ -131,6 +132,7 @@ impl Fields for RedisRequest {
         out.number(20, self.finds_empty);
         out.number(21, self.is_trial);
         out.messages(22, &self.libraries);
+        out.messages(30, self.library_note.as_slice());
     }
 }
 

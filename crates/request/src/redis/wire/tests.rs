@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use prost::Message;
 
-use crate::redis::{self, Grants, Library, PieceRequest, Watched};
+use crate::redis::{self, Grants, Library, LibraryNote, PieceRequest, Watched};
 
 #[derive(Clone, PartialEq, Message)]
 struct RedisRequest {
@@ -43,6 +43,8 @@ struct RedisRequest {
     is_trial: bool,
     #[prost(message, repeated, tag = 22)]
     libraries: Vec<Library>,
+    #[prost(message, optional, tag = 30)]
+    library_note: Option<LibraryNote>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -106,6 +108,7 @@ fn full_request() -> RedisRequest {
         finds_empty: true,
         is_trial: true,
         libraries: vec![Library { digest: "d".into(), text: "t".into(), functions: "f".into() }],
+        library_note: Some(LibraryNote { epoch: 5, ..LibraryNote::default() }),
     }
 }
 
@@ -143,6 +146,7 @@ fn nested(flat: redis::RedisRequest) -> RedisRequest {
         finds_empty: flat.finds_empty,
         is_trial: flat.is_trial,
         libraries: flat.libraries,
+        library_note: flat.library_note.map(|note| *note),
     }
 }
 

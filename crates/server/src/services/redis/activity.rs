@@ -13,7 +13,8 @@ pub(super) fn record(
     answer: &RedisAnswer,
     client: impl Fn() -> (Actor, [String; 2]),
 ) {
-    if request.database == keys::LIBRARIES && request.is_write() && !answer.changed_nothing {
+    let has_changed = request.is_write() && !answer.changed_nothing && answer.ending.is_none();
+    if request.database == keys::LIBRARIES && has_changed {
         let actions = request.programs.iter().calls().filter_map(|call| call.arguments.get(1));
         let actions = Vec::from_iter(
             actions

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use futures_util::future::try_join_all;
 use ringfort_auth::Caller;
 use ringfort_auth::audit::Actor;
 use ringfort_listener::{clock, random};
@@ -16,7 +17,7 @@ use ringfort_redis::parser::{Parser, ProtocolError};
 use ringfort_redis::pubsub::published_channel;
 use ringfort_redis::{Error, functions};
 use ringfort_request::redis::{
-    Call, CallNotes, Calls, ProgramOptions, Programs, RedisAnswer, RedisRequest, keys,
+    Call, CallNotes, Calls, Ending, ProgramOptions, Programs, RedisAnswer, RedisRequest, keys,
 };
 use ringfort_request::{Cause, Code, Context, Refusal, ShardRequest, Stages};
 use ringfort_types::{FeatureLevel, Outcome};
@@ -55,12 +56,8 @@ impl HttpBlocks {
                 .map_or(0, |key| shell.redis().broker.subscribers().receivers(&key, &mut work))
         })?;
         let database = database_of(&programs, shell.map().settings().feature_level, database)?;
-        let session = writes.then(|| self.with_sessions(|it| it.borrow(database))).transpose()?;
-        let request = Arc::new(RedisRequest {
+        let mut request = RedisRequest {
             database,
-            session: session
-                .map_or_else(|| self.with_sessions(Sessions::name_read), |it| Ok(it.id))?,
-            sequence: session.map_or(0, |session| session.sequence),
             programs,
             grants: grants_of(caller),
             value_bytes_max: limits.value_bytes_max as u64,
@@ -68,9 +65,42 @@ impl HttpBlocks {
             has_script: database == keys::LIBRARIES,
             may_be_long: database != keys::LIBRARIES,
             ..RedisRequest::default()
-        });
+        };
         // Short words need much more memory than they have taken in the body.
         let _parsed = shell.budget().admit(request.bytes().saturating_sub(commands.len()))?;
+        // Only `FUNCTION` has to be sent again, so other requests are not copied.
+        while request.database == keys::LIBRARIES {
+            let answer = self.send(shell, stages, context, (request.clone(), writes)).await?;
+            let Some(Ending::NeedsRevocation(revocation)) = answer.ending else {
+                return checked(answer);
+            };
+            let revoke = async |database| {
+                let request = functions::revoking(database, 0);
+                self.send(shell, stages, context, (request, false)).await
+            };
+            let revoked = try_join_all(revocation.databases.into_iter().map(revoke)).await;
+            revoked.map_err(|refusal| refusal.with_outcome(Outcome::NotApplied))?;
+            request.library_note = Some(functions::after_revocation(revocation.token));
+        }
+        checked(self.send(shell, stages, context, (request, writes)).await?)
+    }
+
+    /// Gives a request its session, and sends the request.
+    async fn send(
+        &self,
+        shell: &Rc<impl HasRedis + Shards>,
+        stages: &Cell<Stages>,
+        context: &Context,
+        (request, writes): (RedisRequest, bool),
+    ) -> Result<RedisAnswer, Refusal> {
+        let database = request.database;
+        let session = writes.then(|| self.with_sessions(|it| it.borrow(database))).transpose()?;
+        let request = Arc::new(RedisRequest {
+            session: session
+                .map_or_else(|| self.with_sessions(Sessions::name_read), |it| Ok(it.id))?,
+            sequence: session.map_or(0, |session| session.sequence),
+            ..request
+        });
         let shard = keys::shard_of(database, shell.info().shards);
         let attempt = async || {
             let (sent, expected) = Arc::clone(&request).to_shard(shard);
@@ -100,7 +130,7 @@ impl HttpBlocks {
                 });
             }
         }
-        checked(result.map_err(|refusal| shell.explained(Some(shard), refusal))?)
+        result.map_err(|refusal| shell.explained(Some(shard), refusal))
     }
 
     fn with_sessions<T>(&self, work: impl FnOnce(&mut Sessions) -> T) -> Result<T, Refusal> {
@@ -182,7 +212,9 @@ async fn until_finished(
     let mut is_in_doubt = false;
     loop {
         let refusal = match attempt().await {
-            Ok(answer) if answer.ending.is_none() => return Ok(answer),
+            Ok(answer) if matches!(answer.ending, None | Some(Ending::NeedsRevocation(_))) => {
+                return Ok(answer);
+            }
             Ok(_) if writes => Refusal::unknown(Code::Timeout, RUNNING),
             Ok(_) => Refusal::new(Code::Timeout, RUNNING),
             Err(refusal) => refusal,

@@ -12,6 +12,8 @@ mod edits;
 mod field_tests;
 #[cfg(test)]
 mod figure_tests;
+#[cfg(test)]
+mod function_tests;
 mod journal_scripts;
 mod ledger;
 mod link;

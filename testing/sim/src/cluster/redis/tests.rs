@@ -491,3 +491,13 @@ fn a_pop_from_an_empty_list_needs_no_round_unless_reads_rely_on_leases() {
         assert_eq!(scene.call(scene.leader, "LLEN list"), "0");
     }
 }
+
+#[test]
+fn the_answer_to_a_write_counts_the_copies_in_a_majority() {
+    for (nodes, expected) in [(1, 1), (3, 2)] {
+        let mut scene = Scene::new(0, nodes, None);
+        let client = scene.begin(scene.follower, "SET a 1;GET a");
+        assert_eq!(scene.reply(client, SECOND).as_deref(), Some("1"));
+        assert_eq!(scene.clients[client].link.connection.client.copies.fewest(), Some(expected));
+    }
+}

@@ -71,8 +71,8 @@ pub(super) async fn run(
         name @ "unsubscribe" => {
             Ok(pubsub::unsubscribe(shell, (client, state), (name, Kind::Channel), arguments))
         }
-        "wait" => wait(shell, state.database, arguments),
-        "waitaof" => waitaof(shell, state.database, arguments),
+        "wait" => wait(shell, state, arguments),
+        "waitaof" => waitaof(shell, state, arguments),
         name => Err(format!("ERR unknown command '{name}'").into()),
     }
 }
@@ -108,24 +108,31 @@ fn slowlog(shell: &impl HasRedis, client: &Client, arguments: &[Bytes]) -> Resul
     }
 }
 
-/// Every answered write is on a majority already, so the reply is the number of followers in a majority.
-fn wait(shell: &impl NodeView, database: u32, arguments: &[Bytes]) -> Result<Reply> {
+/// Every answered write is on a majority already, so nothing is left to wait for. The voters may have changed since the
+/// connection's writes, so the reply counts the followers in the smaller majority.
+fn wait(shell: &impl NodeView, state: &connection::Client, arguments: &[Bytes]) -> Result<Reply> {
     integer(&arguments[0])?;
     let not_a_time = |_| Error::of("ERR timeout is not an integer or out of range");
     if integer(&arguments[1]).map_err(not_a_time)? < 0 {
         return Err(Error::of("ERR timeout is negative"));
     }
-    let (map, shard) = (shell.map(), keys::shard_of(database, shell.info().shards));
-    Ok(Reply::count(map.replicas(shard).iter().filter(|replica| replica.is_voter()).count() / 2))
+    let (map, shard) = (shell.map(), keys::shard_of(state.database, shell.info().shards));
+    let followers = map.replicas(shard).iter().filter(|replica| replica.is_voter()).count() / 2;
+    let reported = state.copies.fewest().map_or(followers, |copies| copies as usize - 1);
+    Ok(Reply::count(followers.min(reported)))
 }
 
 /// The majority that has an answered write has synced that write. One of its replicas counts as the local one.
-fn waitaof(shell: &impl NodeView, database: u32, arguments: &[Bytes]) -> Result<Reply> {
+fn waitaof(
+    shell: &impl NodeView,
+    state: &connection::Client,
+    arguments: &[Bytes],
+) -> Result<Reply> {
     if !(0..=1).contains(&integer(&arguments[0])?) {
         return Err(Error::of("ERR value is out of range, value must between 0 and 1"));
     }
     if !integer(&arguments[1]).is_ok_and(|replicas| replicas >= 0) {
         return Err(Error::of("ERR value is out of range, must be positive"));
     }
-    Ok(Reply::Array(vec![Reply::Integer(1), wait(shell, database, &arguments[1..])?]))
+    Ok(Reply::Array(vec![Reply::Integer(1), wait(shell, state, &arguments[1..])?]))
 }

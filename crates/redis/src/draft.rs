@@ -52,7 +52,7 @@ impl Draft {
     }
 
     #[inline]
-    pub(crate) fn into_answer(mut self) -> RedisAnswer {
+    pub(crate) fn into_answer(mut self, library_epoch: u64) -> RedisAnswer {
         // Only the length of an answer counts towards the limits of memory.
         self.replies.shrink_to(SPARE_BYTES + 2 * self.replies.len());
         RedisAnswer {
@@ -64,6 +64,8 @@ impl Draft {
             empty_databases: Vec::new(),
             changed_nothing: self.changed_nothing,
             used_keys: None,
+            library_epoch,
+            copies: 0,
         }
     }
 }

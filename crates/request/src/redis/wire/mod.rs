@@ -54,6 +54,7 @@ impl Message for RedisRequest {
             22 => message::merge_repeated(kind, &mut self.libraries, buf, ctx),
             23 => bool::merge(kind, &mut self.reports_reads, buf, ctx),
             24 => bool::merge(kind, &mut self.reports_writes, buf, ctx),
+            30 => message::merge(kind, self.library_note.get_or_insert_default(), buf, ctx),
             _ => skip_field(kind, tag, buf, ctx),
         }
     }
@@ -135,6 +136,7 @@ impl Fields for RedisRequest {
         out.messages(22, &self.libraries);
         out.number(23, self.reports_reads);
         out.number(24, self.reports_writes);
+        out.messages(30, self.library_note.as_slice());
     }
 }
 

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use prost::Message;
 
-use crate::redis::{self, Grants, Library, PieceRequest, Watched};
+use crate::redis::{self, Grants, Library, LibraryNote, PieceRequest, Watched};
 
 #[derive(Clone, PartialEq, Message)]
 struct RedisRequest {
@@ -47,6 +47,8 @@ struct RedisRequest {
     reports_reads: bool,
     #[prost(bool, tag = 24)]
     reports_writes: bool,
+    #[prost(message, optional, tag = 30)]
+    library_note: Option<LibraryNote>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -112,6 +114,7 @@ fn full_request() -> RedisRequest {
         reports_reads: true,
         reports_writes: true,
         libraries: vec![Library { digest: "d".into(), text: "t".into(), functions: "f".into() }],
+        library_note: Some(LibraryNote { epoch: 5, ..LibraryNote::default() }),
     }
 }
 
@@ -151,6 +154,7 @@ fn nested(flat: redis::RedisRequest) -> RedisRequest {
         libraries: flat.libraries,
         reports_reads: flat.reports_reads,
         reports_writes: flat.reports_writes,
+        library_note: flat.library_note.map(|note| *note),
     }
 }
 

@@ -97,6 +97,16 @@ impl Leader {
         }
     }
 
+    /// Sets [`Self::clock_id`], once the feature level allows that.
+    pub fn allow_clocks(&mut self, id: u64) {
+        // The sandbox has the version of Redis that the earlier level allowed.
+        #[cfg(feature = "lua")]
+        if self.clock_id.is_none() {
+            self.interpreter = crate::script::Interpreter::default();
+        }
+        self.clock_id = Some(id);
+    }
+
     /// Begins an attempt of a request. Attempts with the same `seed` choose the same elements, so they find what the disk has read.
     pub fn begin_attempt(&mut self, seed: &mut Option<u64>) {
         self.draws = Random::new(*seed.get_or_insert_with(|| self.random.next()));

@@ -50,6 +50,7 @@ mod script_host;
 mod series;
 pub mod sweeper;
 pub mod testing;
+mod version;
 
 pub use buffer::RoundEffects;
 pub use collection::{OpenTrees, TreeLoad, write_back};
@@ -66,3 +67,4 @@ pub use reply::{Protocol, Reply};
 pub use round::{Admission, Growth, Round, SLOW_WORK};
 pub use script_host::ScriptHost;
 pub use series::requests_in_series;
+pub use version::RedisVersion;

@@ -5,6 +5,7 @@ use mlua::{Lua, LuaOptions, StdLib, Table, Value};
 use super::hooks::{self, native};
 use super::sandbox::Sandbox;
 use super::{calls, catching, json, msgpack, random};
+use crate::version::RedisVersion;
 
 /// The functions of Luau that scripts get, by library. They are those of Lua 5.1. `prelude.luau` adds more.
 const STANDARD: [(&str, &str); 4] = [
@@ -21,7 +22,7 @@ const STANDARD: [(&str, &str); 4] = [
     ),
 ];
 
-pub(super) fn new_sandbox() -> mlua::Result<Sandbox> {
+pub(super) fn new_sandbox(version: RedisVersion) -> mlua::Result<Sandbox> {
     hooks::limit_parser();
     let libraries = StdLib::STRING | StdLib::TABLE | StdLib::MATH | StdLib::COROUTINE | StdLib::BIT;
     let lua = Lua::new_with(libraries, LuaOptions::new())?;
@@ -48,6 +49,9 @@ pub(super) fn new_sandbox() -> mlua::Result<Sandbox> {
         }
         globals.raw_set(library, table)?;
     }
+    let redis: Table = globals.raw_get("redis")?;
+    redis.raw_set("REDIS_VERSION", version.text)?;
+    redis.raw_set("REDIS_VERSION_NUM", version.number)?;
     globals.raw_get::<Table>("cjson")?.raw_set("null", Value::NULL)?;
     for (name, code) in [("bit", include_str!("bit.luau")), ("struct", include_str!("struct.luau"))]
     {

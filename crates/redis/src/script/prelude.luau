@@ -76,7 +76,6 @@ globals.coroutine = {
 
 local redis: any = globals.redis
 globals.server = redis
-redis.REDIS_VERSION, redis.REDIS_VERSION_NUM = "7.2.0", 0x070200
 redis.LOG_DEBUG, redis.LOG_VERBOSE, redis.LOG_NOTICE, redis.LOG_WARNING = 0, 1, 2, 3
 redis.REPL_NONE, redis.REPL_AOF, redis.REPL_SLAVE, redis.REPL_REPLICA, redis.REPL_ALL = 0, 1, 2, 2, 3
 

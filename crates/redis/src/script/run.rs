@@ -15,6 +15,7 @@ use crate::db::Db;
 use crate::error::{Error, Result};
 use crate::program_limits::WORK_MAX;
 use crate::reply::{Protocol, Reply};
+use crate::version::RedisVersion;
 
 /// The cache is emptied when its scripts have this much text. Each script counts at least 1 KiB.
 const CACHE_BYTES_MAX: usize = 2 << 20;
@@ -51,13 +52,14 @@ pub(super) fn compiled(db: &mut Db<'_>, id: (Form, Digest), text: &[u8]) -> Resu
         } else if cost.bytes > meter::memory_bytes() as u64 {
             return Err(meter::out_of_memory().into());
         }
+        let version = RedisVersion::new(db.leader.clock_id.is_some());
         let this = &mut db.leader.interpreter;
         if this.bytes >= CACHE_BYTES_MAX || this.sandbox.as_ref().is_some_and(|it| !it.shrink()) {
             *this = Interpreter::default();
         }
         let sandbox = match &this.sandbox {
             Some(sandbox) => Arc::clone(sandbox),
-            None => Arc::clone(this.sandbox.insert(Arc::new(globals::new_sandbox()?))),
+            None => Arc::clone(this.sandbox.insert(Arc::new(globals::new_sandbox(version)?))),
         };
         meter::advance(0, cost.work);
         meter::spend(0)?;

@@ -255,7 +255,7 @@ impl Turn<'_> {
         };
         rounds.leader.spare_bytes = room.spare_bytes();
         if replica.proposals().active_level() >= FeatureLevel::REDIS_FIGURES {
-            rounds.leader.clock_id = Some(rounds.clock_id);
+            rounds.leader.allow_clocks(rounds.clock_id);
         }
         rounds.leader.allows_trials = allows_trials(replica);
         rounds.leader.allows_journals = write_back::allows_journals(self.config, replica);

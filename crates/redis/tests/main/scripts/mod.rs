@@ -26,6 +26,16 @@ fn long_scripts_get_the_recorded_replies() {
 }
 
 #[test]
+fn a_script_sees_version_7_4_as_soon_as_fields_can_expire() {
+    let server = &mut Server::new(1);
+    let script = "return string.format('%s %x', redis.REDIS_VERSION, redis.REDIS_VERSION_NUM)";
+    server.leader.clock_id = None;
+    assert_has(&eval(server, script), "7.2.0 70200");
+    server.leader.allow_clocks(1);
+    assert_has(&eval(server, script), "7.4.0 70400");
+}
+
+#[test]
 fn a_script_reaches_no_file_and_leaves_nothing_behind() {
     let server = &mut Server::new(1);
     for name in

@@ -27,9 +27,9 @@ mod support;
 mod tools;
 
 use anyhow::Result;
-use ringfort_testkit::RedisClient;
+use ringfort_testkit::{RedisClient, wait_until};
 
-use self::support::{assert_begins, start};
+use self::support::{TIMEOUT, assert_begins, start};
 
 #[test]
 fn a_node_answers_the_commands_about_connections_and_settings() -> Result<()> {
@@ -37,18 +37,21 @@ fn a_node_answers_the_commands_about_connections_and_settings() -> Result<()> {
         start(|options| options.with_production_sizes().set("server.workers", "2"))?;
     let (mut one, mut other) =
         (RedisClient::connect(port, None)?, RedisClient::connect(port, None)?);
+    await_version(&mut other)?;
     for (command, beginning) in [
         ("AUTH secret", "-ERR AUTH <password> called without any password"),
         ("AUTH ada secret", "-WRONGPASS "),
         ("AUTH default secret", "+OK"),
         ("HELLO 4", "-NOPROTO "),
-        ("HELLO 3 SETNAME first", "%7 $6 server $5 redis $7 version $5 7.2.0 $5 proto :3 "),
+        ("HELLO 3 SETNAME first", "%7 $6 server $5 redis $7 version $5 7.4.0 $5 proto :3 "),
         ("CLIENT GETNAME", "$5 first"),
         ("CLIENT SETINFO lib-name test", "+OK"),
         ("CLIENT TRACKING on", "-ERR unknown subcommand 'tracking'"),
         ("CONFIG GET DATA*", "%1 $9 databases $3 256"),
         ("CONFIG SET save 1", "-ERR Unknown option or number of arguments for CONFIG SET - 'save'"),
         ("COMMAND INFO get nothing", "*2 *10 $3 get :2 ~1 +readonly :1 :1 :1 ~0 ~0 ~0 ~0 _"),
+        ("COMMAND INFO ttl", "*1 *10 $3 ttl :2 ~1 +readonly :1 :1 :1 ~0 ~1 $23 nondeterministic_"),
+        ("COMMAND INFO eval_ro", "*1 *10 $7 eval_ro :-3 ~4 +readonly +noscript +script_runner "),
         ("COMMAND GETKEYS mset a 1 b 2", "*2 $1 a $1 b"),
         ("ACL WHOAMI", "$7 default"),
         ("WAIT 1 0", ":0"),
@@ -67,7 +70,7 @@ fn a_node_answers_the_commands_about_connections_and_settings() -> Result<()> {
     let id = other.call("CLIENT ID")?;
     assert_eq!(one.call("CLIENT LIST")?.lines().count(), 2);
     let info = one.call("INFO")?;
-    for line in ["redis_version:7.2.0", "loading:0", "connected_clients:2", "role:master"] {
+    for line in ["redis_version:7.4.0", "loading:0", "connected_clients:2", "role:master"] {
         assert!(info.lines().any(|found| found == line), "{line} is not in {info}");
     }
     assert_eq!(one.call(&format!("CLIENT KILL ID {}", &id[1..]))?, ":1");
@@ -85,6 +88,25 @@ fn a_node_answers_the_commands_about_connections_and_settings() -> Result<()> {
     assert!(diagnostics.contains(r#""protocol":"redis""#), "{diagnostics}");
     assert_eq!(server.client().get("/v1/kv/%7Bredis0%7D/key")?.text(), "value");
     Ok(())
+}
+
+#[test]
+fn the_version_promises_expiring_fields_only_after_the_upgrade() -> Result<()> {
+    let (mut server, port) = start(ringfort_testkit::ServerOptions::holding_upgrade)?;
+    let mut client = RedisClient::connect(port, None)?;
+    assert!(client.call("HELLO")?.contains("version $5 7.2.0"));
+    assert!(client.call("INFO server")?.contains("redis_version:7.2.0"));
+    assert!(client.call("HSETEX hash EX 60 FIELDS 1 a 1")?.contains("feature level 8"));
+    server.kill()?;
+    server.restart_with(|options| options.unset("cluster.hold_upgrade"))?;
+    let mut client = RedisClient::connect(port, None)?;
+    await_version(&mut client)?;
+    assert_eq!(client.call("HSETEX hash EX 60 FIELDS 1 a 1")?, ":1");
+    Ok(())
+}
+
+fn await_version(client: &mut RedisClient) -> Result<()> {
+    wait_until("version 7.4", TIMEOUT, || Ok(client.call("HELLO")?.contains("7.4.0").then_some(())))
 }
 
 #[test]

@@ -3,14 +3,13 @@
 use bytes::Bytes;
 use ringfort_auth::Authenticator;
 use ringfort_redis::number::integer;
-use ringfort_redis::{Error, Protocol, Reply, Result, connection};
+use ringfort_redis::{Error, Protocol, RedisVersion, Reply, Result, connection};
 use ringfort_request::Code;
+use ringfort_types::FeatureLevel;
 
 use super::arguments::{self, lower};
+use crate::services::handles::{HasMirror, HasRedis, NodeView};
 use crate::services::redis::clients::Client;
-
-/// The version of Redis whose replies Ringfort gives. Clients choose their commands by this number.
-pub(super) const REDIS_VERSION: &str = "7.2.0";
 
 const NOT_AUTHENTICATED: Error = Error::of(
     "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> AUTH <user> <pass> option can be used to authenticate the client and select the RESP protocol version at the same time",
@@ -47,8 +46,7 @@ pub(super) async fn auth(
 }
 
 pub(super) async fn hello(
-    authenticator: &Authenticator,
-    is_replica: bool,
+    shell: &(impl HasRedis + HasMirror),
     client: &Client,
     state: &mut connection::Client,
     arguments: &[Bytes],
@@ -80,7 +78,7 @@ pub(super) async fn hello(
         };
     }
     if let Some(credentials) = credentials {
-        auth(authenticator, client, credentials).await?;
+        auth(shell.authenticator(), client, credentials).await?;
     }
     if !client.login.is_authenticated() {
         return Err(NOT_AUTHENTICATED);
@@ -92,14 +90,18 @@ pub(super) async fn hello(
     state.protocol = protocol;
     let fields = [
         ("server", Reply::bulk("redis")),
-        ("version", Reply::bulk(REDIS_VERSION)),
+        ("version", Reply::bulk(redis_version(shell))),
         ("proto", Reply::Integer(if protocol == Protocol::Resp3 { 3 } else { 2 })),
         ("id", Reply::count(description.id)),
         ("mode", Reply::bulk("standalone")),
-        ("role", Reply::bulk(if is_replica { "replica" } else { "master" })),
+        ("role", Reply::bulk(if shell.mirror().refuses_writes() { "replica" } else { "master" })),
         ("modules", Reply::Array(Vec::new())),
     ];
     Ok(Reply::Map(fields.map(|(field, value)| (Reply::bulk(field), value)).into()))
+}
+
+pub(super) fn redis_version(shell: &impl NodeView) -> &'static str {
+    RedisVersion::new(shell.map().settings().feature_level >= FeatureLevel::REDIS_FIGURES).text
 }
 
 /// The next command finds its caller as the first command of a new connection does.

@@ -10,7 +10,7 @@ use ringfort_request::quota::QuotaStatus;
 use ringfort_request::redis::keys;
 
 use super::config::{memory_settings, quota_of};
-use super::hello::REDIS_VERSION;
+use super::hello::redis_version;
 use crate::metrics::redis::{CommandCounts, PubSubMetrics, RedisMetrics};
 use crate::services::handles::{HasMirror, HasRedis, NodeView, Workers};
 use crate::services::quotas;
@@ -88,8 +88,9 @@ pub(super) async fn info<S: HasRedis + HasMirror + Workers>(
 fn server(shell: &impl HasRedis, client: &Client) -> String {
     let uptime = clock::now().since(shell.redis().started).as_secs();
     format!(
-        "redis_version:{REDIS_VERSION}\nserver_name:ringfort\nringfort_version:{}\nredis_mode:standalone\nos:{}\narch_bits:{}\n\
+        "redis_version:{}\nserver_name:ringfort\nringfort_version:{}\nredis_mode:standalone\nos:{}\narch_bits:{}\n\
          process_id:{}\ntcp_port:{}\nuptime_in_seconds:{uptime}\nuptime_in_days:{}\n",
+        redis_version(shell),
         crate::VERSION,
         std::env::consts::OS,
         usize::BITS,

@@ -40,10 +40,7 @@ pub(super) async fn run(
         "client" => client::run(shell, client, arguments).await,
         "command" => table::run(arguments),
         "config" => config::run(shell, client, state.database, arguments).await,
-        "hello" => {
-            hello::hello(authenticator, shell.mirror().refuses_writes(), client, state, arguments)
-                .await
-        }
+        "hello" => hello::hello(shell, client, state, arguments).await,
         "info" => Ok(info::info(shell, (client, state), arguments).await),
         name @ "psubscribe" => {
             pubsub::subscribe(shell, (client, state), (name, Kind::Pattern), arguments).await

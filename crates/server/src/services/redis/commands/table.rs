@@ -8,6 +8,9 @@ use super::arguments::{lower, unsupported};
 
 /// The most names in one `COMMAND INFO` or `COMMAND DOCS`. Each reply is much larger than its name.
 const NAMES_MAX: usize = 1024;
+/// The commands whose replies can differ although their keys are unchanged. A client must not keep those replies in its local cache.
+const NONDETERMINISTIC: &str = "hpttl hrandfield hscan httl info lastsave pttl randomkey scan spop srandmember sscan time ttl xadd \
+    xautoclaim xclaim xinfo xpending xtrim zrandmember zscan";
 
 pub(super) fn run(arguments: &[Bytes]) -> Result<Reply> {
     let all = || command::all().map(|(_, command)| command);
@@ -52,6 +55,7 @@ fn describe(command: &Command) -> Reply {
         ("denyoom", writes && !command.has(Command::REMOVES) && command.has_keys()),
         ("noscript", command.has(Command::NOT_IN_SCRIPTS)),
         ("blocking", command.has(Command::BLOCKS)),
+        ("script_runner", command.has(Command::IS_SCRIPT) && command.has_keys()),
         ("no_auth", command.has(Command::IS_PUBLIC)),
         ("no_multi", command.has(Command::NOT_IN_BLOCKS)),
         ("movablekeys", command.movable_keys.is_some()),
@@ -67,6 +71,9 @@ fn describe(command: &Command) -> Reply {
     ];
     // Categories of ACLs, tips, specifications of keys, and subcommands.
     fields.resize(10, Reply::Set(Vec::new()));
+    if NONDETERMINISTIC.split(' ').any(|name| name == command.name) {
+        fields[7] = Reply::Set(vec![Reply::bulk("nondeterministic_output")]);
+    }
     Reply::Array(fields)
 }
 

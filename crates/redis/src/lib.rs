@@ -52,6 +52,7 @@ mod series;
 pub mod sweeper;
 pub mod testing;
 pub mod tracking;
+mod version;
 
 pub use buffer::RoundEffects;
 pub use collection::{OpenTrees, TreeLoad, write_back};
@@ -68,3 +69,4 @@ pub use reply::{Protocol, Reply};
 pub use round::{Admission, Growth, Round, SLOW_WORK};
 pub use script_host::ScriptHost;
 pub use series::requests_in_series;
+pub use version::RedisVersion;

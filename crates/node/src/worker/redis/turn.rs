@@ -261,7 +261,7 @@ impl Turn<'_> {
         };
         rounds.leader.spare_bytes = room.spare_bytes();
         if replica.proposals().active_level() >= FeatureLevel::REDIS_FIGURES {
-            rounds.leader.clock_id = Some(rounds.clock_id);
+            rounds.leader.allow_clocks(rounds.clock_id);
         }
         rounds.leader.libraries.shards = self.config.shards;
         rounds.leader.libraries.tenure =

@@ -5,8 +5,10 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use prost::Message;
 
+use crate::old_password::OldPassword;
 use crate::password::PasswordHash;
 use crate::rights::{Grant, Rights, Verb};
+use crate::token::unix_seconds;
 
 /// The name of the first user, and of the role that allows everything.
 pub const ROOT: &str = "root";
@@ -56,6 +58,9 @@ pub struct User {
     /// The names of the roles.
     #[prost(string, repeated, tag = "3")]
     pub roles: Vec<String>,
+    /// The previous password. It may have expired, so read it through [`User::old_password`].
+    #[prost(message, optional, tag = "4")]
+    pub(crate) old: Option<OldPassword>,
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -114,7 +119,10 @@ impl Accounts {
     #[must_use]
     pub fn has_revocations_of(&self, primary: &Self) -> bool {
         let is_current = |(name, user): (&String, &User)| match primary.users.get(name) {
-            Some(theirs) => (&user.password, &user.roles) == (&theirs.password, &theirs.roles),
+            Some(theirs) => {
+                (&user.password, &user.roles) == (&theirs.password, &theirs.roles)
+                    && user.old_password(unix_seconds()).is_none_or(|old| old.ends_with(theirs))
+            }
             // A mirror keeps its own `root` while the primary has none.
             None => name == ROOT,
         };

@@ -3,7 +3,7 @@
 //! A connection remembers its latest caller. A request with the same credentials then costs a comparison, and takes no lock.
 
 use std::cell::RefCell;
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -21,12 +21,13 @@ use crate::caller::{Caller, CredentialKind};
 use crate::change::is_name;
 use crate::credentials::{Credentials, unauthenticated};
 use crate::forwarded::FORWARDED_ANONYMOUS;
-use crate::password::{Password, PasswordHash, Passwords};
+use crate::old_password::Uses;
+use crate::password::{Password, PasswordHash, Passwords, Sent};
 use crate::peer::Peer;
 use crate::provider::{Provider, ProviderStatus};
 use crate::snapshot::{Snapshot, has_expired};
 use crate::throttle;
-use crate::token;
+use crate::token::{self, unix_seconds};
 
 /// The most verified tokens that are remembered.
 const TOKENS_MAX: usize = 1024;
@@ -114,6 +115,7 @@ pub struct Authenticator {
     trusted_until: AtomicU64,
     trust_changed: Notify,
     passwords: Passwords,
+    old_uses: Uses,
     provider: Option<Provider>,
 }
 
@@ -135,6 +137,7 @@ impl Authenticator {
             trusted_until: AtomicU64::new(trust.until.0),
             trust_changed: Notify::new(),
             passwords: Passwords::default(),
+            old_uses: Uses::default(),
             provider,
         }
     }
@@ -146,6 +149,7 @@ impl Authenticator {
 
     /// Replaces the accounts. Every later decision on any thread uses them.
     pub fn set_accounts(&self, accounts: Accounts) {
+        self.old_uses.retain(&accounts);
         let mut state = self.state();
         state.accounts = Arc::new(accounts);
         self.generation.fetch_add(1, Ordering::SeqCst);
@@ -176,6 +180,23 @@ impl Authenticator {
         self.passwords.hash(password).await
     }
 
+    /// The same for [`Change::KeepOld`](crate::Change::KeepOld), with the salt of the user's present password.
+    ///
+    /// # Errors
+    /// See [`Password::hash`].
+    pub async fn hash_for(&self, user: &str, password: Password) -> Result<PasswordHash, Refusal> {
+        match self.accounts().users.get(user).and_then(|user| user.password.clone()) {
+            Some(present) => self.passwords.hash_like(password, present).await,
+            None => self.hash(password).await,
+        }
+    }
+
+    /// For each old password that this process has accepted, its serial number and the seconds since its last use. A check of an open
+    /// connection counts as a use, because that connection ends with the password.
+    pub fn old_passwords_idle(&self) -> BTreeMap<u64, u64> {
+        self.old_uses.idle_seconds()
+    }
+
     /// The caller of a request, if the connection's previous one had the same credentials and nothing has changed since.
     pub fn known(
         &self,
@@ -188,6 +209,9 @@ impl Authenticator {
 
     /// Whether a caller that was found earlier still has the same rights.
     pub fn is_current(&self, now: Monotonic, connection: &Connection, caller: &Caller) -> bool {
+        if let Some(last_use) = &caller.old_use {
+            last_use.note();
+        }
         self.distrust(now).is_none()
             && self.is_unchanged(caller)
             && match caller.via {
@@ -218,9 +242,11 @@ impl Authenticator {
             if let Some(why) = self.distrust(clock()) {
                 return Err(Refusal::new(Code::Unavailable, why));
             }
-            let found =
-                tokio::time::timeout(deadline.since(clock()), self.find(connection, header));
-            let caller = Rc::new(found.await.map_err(|_| too_late(header))??);
+            // In this order: a caller may have newer accounts than its generation says, but never older ones.
+            let snapshot = Snapshot { generation: self.generation(), accounts: self.accounts() };
+            let find = self.find(&snapshot, connection, header);
+            let found = tokio::time::timeout(deadline.since(clock()), find).await;
+            let caller = Rc::new(self.limit_old(&snapshot, found.map_err(|_| too_late(header))??));
             let is_kept = caller.kind != CredentialKind::None
                 || header == Some(FORWARDED_ANONYMOUS.as_bytes());
             let kept = header.filter(|_| is_kept).map(Box::from);
@@ -246,13 +272,26 @@ impl Authenticator {
         }
     }
 
+    /// Makes a caller with an old password, or with a token of that password, expire with the password, and records the use.
+    fn limit_old(&self, snapshot: &Snapshot, caller: Caller) -> Caller {
+        let user = snapshot.accounts.users.get(caller.principal.as_str());
+        let has_password = matches!(caller.kind, CredentialKind::Password | CredentialKind::Token);
+        let old = user.and_then(|user| user.old.as_ref());
+        let Some(old) = old.filter(|old| has_password && old.serial == caller.serial) else {
+            return caller;
+        };
+        let last_use = self.old_uses.of(old.serial);
+        last_use.note();
+        let expires = Some(caller.expires.map_or(old.expires, |own| own.min(old.expires)));
+        Caller { expires, old_use: Some(last_use), ..caller }
+    }
+
     async fn find(
         &self,
+        snapshot: &Snapshot,
         connection: &Connection,
         header: Option<&[u8]>,
     ) -> Result<Caller, Refusal> {
-        // In this order: a caller may have newer accounts than its generation says, but never older ones.
-        let snapshot = Snapshot { generation: self.generation(), accounts: self.accounts() };
         if !snapshot.accounts.is_enabled {
             return Ok(snapshot.caller("", CredentialKind::None, Some(vec![ROOT.to_owned()])));
         }
@@ -278,20 +317,31 @@ impl Authenticator {
                 let certificates = connection.peer.certificate.as_ref().map(|own| own.path());
                 Ok(Caller { certificates: certificates.unwrap_or_default(), ..caller })
             }
-            Some(Credentials::Bearer(token)) => self.find_bearer(&snapshot, token).await,
+            Some(Credentials::Bearer(token)) => self.find_bearer(snapshot, token).await,
             Some(Credentials::Basic { user: name, password }) => {
+                let wrong = || unauthenticated("the user or the password is wrong");
                 let user = snapshot.accounts.users.get(&name);
-                let earlier = connection.caller_with(header).zip(user);
-                let is_proved = earlier.is_some_and(|(caller, user)| caller.serial == user.serial);
-                let (address, hash) =
-                    (connection.peer.address, user.and_then(|user| user.password.as_ref()));
-                if is_proved
-                    || is_name(&name)
-                        && self.passwords.verify(address, &name, hash, password).await?
-                {
-                    return Ok(snapshot.caller(&name, CredentialKind::Password, None));
-                }
-                Err(unauthenticated("the user or the password is wrong"))
+                let earlier = connection.caller_with(header).map(|caller| caller.serial);
+                let serial = match earlier.filter(|it| user.is_some_and(|user| user.accepts(*it))) {
+                    Some(proved) => Some(proved),
+                    None if is_name(&name) => {
+                        let hash = user.and_then(|user| user.password.as_ref());
+                        let old = user.and_then(|user| user.old_password(unix_seconds()));
+                        let (address, old_hash) = (connection.peer.address, old.map(|it| &it.hash));
+                        match self
+                            .passwords
+                            .verify(address, &name, hash, old_hash, password)
+                            .await?
+                        {
+                            Sent::Wrong => None,
+                            Sent::Present => user.map(|user| user.serial),
+                            Sent::Old => old.map(|old| old.serial),
+                        }
+                    }
+                    None => None,
+                };
+                let serial = serial.ok_or_else(wrong)?;
+                Ok(Caller { serial, ..snapshot.caller(&name, CredentialKind::Password, None) })
             }
         }
     }
@@ -307,7 +357,9 @@ impl Authenticator {
             let claims = token::verify(&snapshot.accounts, &header, token)?;
             let caller = snapshot.caller(&claims.sub, CredentialKind::Token, None);
             let key = header.kid.and_then(|id| id.parse().ok());
-            Caller { expires: Some(claims.exp), key, ..caller }
+            // A remembered token must end with its password too.
+            let caller = Caller { expires: Some(claims.exp), serial: claims.serial, key, ..caller };
+            self.limit_old(snapshot, caller)
         } else {
             let provider = self.provider.as_ref().ok_or_else(|| {
                 unauthenticated(

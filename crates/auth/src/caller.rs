@@ -7,6 +7,7 @@ use ringfort_request::{Code, Principal, Refusal};
 
 use crate::accounts::Accounts;
 use crate::credentials::unauthenticated;
+use crate::old_password::LastUse;
 use crate::rights::{Rights, Verb};
 
 /// A refusal shows this many bytes of a key.
@@ -57,6 +58,8 @@ pub struct Caller {
     pub(crate) generation: u64,
     /// The number of the user's password.
     pub(crate) serial: u64,
+    /// The record of use, if that password is the user's old one.
+    pub(crate) old_use: Option<LastUse>,
     /// The key that has signed its token.
     pub(crate) key: Option<u64>,
     /// The roles are those of a JWT, not of a user.
@@ -123,7 +126,7 @@ impl Accounts {
         let is_valid = match caller.kind {
             CredentialKind::None => false,
             CredentialKind::Password | CredentialKind::Token => {
-                user.is_some_and(|user| user.serial == caller.serial)
+                user.is_some_and(|user| user.accepts(caller.serial))
             }
             CredentialKind::Certificate => user.is_some(),
             CredentialKind::Jwt => !self.revoked.iter().any(|revoked| revoked == name),

@@ -6,7 +6,7 @@ use std::time::Duration;
 use prost::Message;
 use ringfort_request::{Code, Refusal};
 use ringfort_types::limits::KEY_BYTES_MAX;
-use ringfort_types::{Epoch, NodeId};
+use ringfort_types::{Epoch, NodeId, format_duration};
 
 use crate::accounts::{Accounts, EXTERNAL, PublicKey, ROOT, Role};
 use crate::password::PasswordHash;
@@ -40,6 +40,15 @@ pub enum Change {
         /// `None`: unchanged.
         roles: Option<Vec<String>>,
     },
+    /// Keeps the old password of a user valid for a time, which begins now. Zero ends the old password.
+    KeepOld {
+        /// The user.
+        name: String,
+        /// The new password, with the salt of the present one. `None`: only the time changes.
+        password: Option<PasswordHash>,
+        /// How long the old password stays valid.
+        keep: Duration,
+    },
     /// Removes a user. One of the identity provider is barred until it is created again.
     DeleteUser(String),
     /// Creates or replaces a role.
@@ -70,7 +79,9 @@ impl Change {
     #[must_use]
     pub fn may_revoke(&self, accounts: &Accounts) -> bool {
         match self {
-            Self::PutUser { name, .. } => accounts.users.contains_key(name),
+            Self::PutUser { name, .. } | Self::KeepOld { name, .. } => {
+                accounts.users.contains_key(name)
+            }
             Self::PutRole(name, _) => accounts.roles.contains_key(name),
             Self::Enable(_) => !accounts.is_enabled,
             Self::DeleteUser(_) | Self::DeleteRole(_) | Self::Restore { .. } => true,
@@ -108,11 +119,15 @@ impl Accounts {
         next.apply(change, now)?;
         if next != *self {
             next.keys.retain(|_, key| key.expires > now);
+            for user in next.users.values_mut() {
+                user.old.take_if(|old| old.expires <= now);
+            }
         }
         let bytes_max = match change {
-            Change::PutUser { .. } | Change::PutRole(..) | Change::Restore { .. } => {
-                USERS_BYTES_MAX
-            }
+            Change::PutUser { .. }
+            | Change::KeepOld { .. }
+            | Change::PutRole(..)
+            | Change::Restore { .. } => USERS_BYTES_MAX,
             Change::DeleteUser(_) | Change::ShutOut(_) => USERS_BYTES_MAX.midpoint(BYTES_MAX),
             _ => BYTES_MAX,
         };
@@ -160,6 +175,9 @@ impl Accounts {
             }
             Change::PutUser { name, password, roles } => {
                 self.put_user(name, password.as_ref().map(Option::as_ref), roles.as_deref())?;
+            }
+            Change::KeepOld { name, password, keep } => {
+                self.keep_old(name, password.as_ref(), *keep, now)?;
             }
             Change::DeleteUser(name) => self.delete_user(name)?,
             Change::PutRole(name, _) | Change::DeleteRole(name) if name == ROOT => {
@@ -218,6 +236,11 @@ impl Accounts {
         // Without `root`, no user could repair this cluster.
         self.users.retain(|name, _| name == ROOT || source.users.contains_key(name));
         for (name, user) in source.users.iter().filter(|(name, _)| !shut_out.contains(name)) {
+            if let Some(present) = &user.password {
+                let old = user.old_password(now).map(|old| (&old.hash, old.expires));
+                let own = self.users.entry(name.clone()).or_default();
+                own.set_passwords(present, old, &mut self.serial, now);
+            }
             self.put_user(name, Some(user.password.as_ref()), Some(&user.roles))?;
         }
         self.revoked.clone_from(&source.revoked);
@@ -271,7 +294,7 @@ impl Accounts {
         let user = self.users.entry(name.to_owned()).or_default();
         if let Some(password) = password.filter(|new| *new != user.password.as_ref()) {
             self.serial += 1;
-            (user.password, user.serial) = (password.cloned(), self.serial);
+            (user.password, user.serial, user.old) = (password.cloned(), self.serial, None);
         }
         if let Some(roles) = roles {
             user.roles = roles.to_vec();
@@ -319,6 +342,10 @@ impl fmt::Display for Change {
                 };
                 write!(f, "put user {name}{password}")?;
                 roles.iter().try_for_each(|roles| write!(f, ", roles [{}]", roles.join(", ")))
+            }
+            Self::KeepOld { name, password, keep } => {
+                let new = if password.is_some() { ", new password" } else { "" };
+                write!(f, "put user {name}{new}, keep the old one for {}", format_duration(*keep))
             }
             Self::DeleteUser(name) | Self::ShutOut(name) => write!(f, "delete user {name}"),
             Self::PutRole(name, role) => {

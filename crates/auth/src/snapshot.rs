@@ -37,6 +37,7 @@ impl Snapshot {
             roles: roles.into(),
             generation: self.generation,
             serial: user.map_or(0, |user| user.serial),
+            old_use: None,
             key: None,
             via: None,
             has_claimed_roles,
@@ -85,7 +86,7 @@ impl Snapshot {
         let caller = Caller { serial, key, expires, certificates, via, ..caller };
         self.accounts.check_credentials(&caller)?;
         if has_expired(&caller) {
-            return Err(unauthenticated("the token has expired"));
+            return Err(unauthenticated("the token or the old password has expired"));
         }
         Ok(caller)
     }

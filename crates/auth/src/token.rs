@@ -101,7 +101,7 @@ pub(crate) fn verify(accounts: &Accounts, header: &Header, token: &str) -> Resul
     let key = DecodingKey::from_ed_der(&key.bytes);
     let claims: Claims =
         jsonwebtoken::decode(token, &key, &validation).map_err(|error| refused(&error))?.claims;
-    if accounts.users.get(&claims.sub).is_none_or(|user| user.serial != claims.serial) {
+    if accounts.users.get(&claims.sub).is_none_or(|user| !user.accepts(claims.serial)) {
         return Err(unauthenticated("the user of the token was removed or has a new password"));
     }
     Ok(claims)

@@ -29,7 +29,7 @@ pub(crate) mod txn;
 
 pub(crate) use auth::{
     AuthCommand, KeyCommand, Named, RoleArguments, RoleCommand, RoleSetArguments, UserArguments,
-    UserCommand,
+    UserCommand, UserSetArguments,
 };
 pub(crate) use certs::{
     AuthorityArguments, CertsCommand, IssueArguments, RevokeArguments, ShowArguments,

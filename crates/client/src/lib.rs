@@ -75,8 +75,8 @@ mod transport;
 
 pub use builder::Builder;
 pub use calls::auth::{
-    AccountChange, Confirmation, Grant, Identity, Receipt, Role, SigningKey, Token, User,
-    UserChange, Users,
+    AccountChange, Confirmation, Grant, Identity, OldPassword, Receipt, Role, SigningKey, Token,
+    User, UserChange, Users,
 };
 pub use calls::batch_error::BatchError;
 pub use calls::batches::Op;

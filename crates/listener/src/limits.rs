@@ -68,13 +68,23 @@ pub fn connection_slots(configured: usize, acceptors: usize) -> ConnectionSlots 
     let open_files = getrlimit(Resource::Nofile).current;
     let slots = share(configured, acceptors, open_files);
     if slots.served < configured {
-        tracing::warn!(
-            "limits.connections is lowered from {configured} to {}: the limit of open files is {}; raise its hard limit (`ulimit -Hn`, or LimitNOFILE= of a systemd unit)",
-            slots.served,
-            shown(open_files)
+        let (served, limit) = (slots.served, shown(open_files));
+        let text = format!(
+            "limits.connections is lowered from {configured} to {served}: the limit of open files is {limit}"
         );
+        match is_short(configured, acceptors, slots) {
+            true => tracing::warn!(
+                "{text}; raise its hard limit (`ulimit -Hn`, or LimitNOFILE= of a systemd unit)"
+            ),
+            false => tracing::info!("{text}"),
+        }
     }
     slots
+}
+
+/// Whether all acceptors together hold fewer connections than are configured for one. Otherwise more cores alone would cause a warning.
+fn is_short(configured: usize, acceptors: usize, slots: ConnectionSlots) -> bool {
+    slots.served.saturating_mul(acceptors) < configured
 }
 
 /// Connections of each listener while the node starts: enough to ask for its health.
@@ -157,6 +167,14 @@ mod tests {
                 given, expected,
                 "{configured} configured, {acceptors} acceptors, {limit:?}"
             );
+        }
+    }
+
+    #[test]
+    fn twenty_thousand_files_cause_no_warning_with_any_number_of_workers() {
+        for acceptors in 1..=256 {
+            let warns = |limit| is_short(10_000, acceptors, share(10_000, acceptors, Some(limit)));
+            assert!(!warns(20_000) && warns(4096), "{acceptors} acceptors");
         }
     }
 

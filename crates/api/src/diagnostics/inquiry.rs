@@ -54,6 +54,7 @@ impl Diagnostics {
             requests: self.requests(backend.now()),
             locks: backend.locks().await,
             queues: backend.queues().await,
+            old_passwords_idle_seconds: backend.authenticator().old_passwords_idle(),
             ..DiagnosticsReport::default()
         }
     }

@@ -2,6 +2,7 @@
 
 use std::ffi::OsString;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
@@ -51,12 +52,12 @@ pub(crate) enum UserCommand {
     /// List the users
     #[command(visible_alias = "ls")]
     List(Connection),
-    /// Show a user; exits 1 if it does not exist
+    /// Show a user, and whether its old password is still in use; exits 1 if it does not exist
     Show(Named<Connection>),
     /// Create a user; asks for its password by default; exits 1 if it exists
     Add(Named<UserArguments>),
     /// Change the password or the roles of a user; exits 1 if it does not exist
-    Set(Named<UserArguments>),
+    Set(Named<UserSetArguments>),
     /// Remove a user; the name jwt:SUBJECT bars that subject of the identity provider
     #[command(visible_alias = "rm")]
     Remove(Named<ChangeArguments>),
@@ -124,6 +125,15 @@ pub(crate) struct UserArguments {
     pub(crate) no_password: bool,
     #[command(flatten)]
     pub(crate) connection: Connection,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct UserSetArguments {
+    /// Also accept the old password for this time, at most 30d. Without a new password, change only that time; 0s ends the old password
+    #[arg(long, value_name = "TIME", value_parser = ringfort_types::parse_duration, conflicts_with_all = ["roles", "no_roles", "no_password"])]
+    pub(crate) keep_old: Option<Duration>,
+    #[command(flatten)]
+    pub(crate) user: UserArguments,
 }
 
 #[derive(Debug, Args)]

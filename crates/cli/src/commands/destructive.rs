@@ -42,7 +42,7 @@ fn of_auth(command: &AuthCommand) -> Option<&Connection> {
         AuthCommand::Disable(change) | AuthCommand::Key(KeyCommand::Remove { change, .. }) => {
             &change.connection
         }
-        AuthCommand::User(UserCommand::Set(it)) => &it.rest.connection,
+        AuthCommand::User(UserCommand::Set(it)) => &it.rest.user.connection,
         AuthCommand::Role(RoleCommand::Set(it)) => &it.rest.role.connection,
         AuthCommand::User(UserCommand::Remove(it)) | AuthCommand::Role(RoleCommand::Remove(it)) => {
             &it.rest.connection

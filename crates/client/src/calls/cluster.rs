@@ -115,11 +115,23 @@ impl Client {
     /// # Errors
     /// The node does not respond.
     pub async fn ready_at(&self, endpoint: &Endpoint) -> Result<Readiness, Error> {
-        // The route needs no credentials, so an arbitrary endpoint does not receive them.
+        self.anonymous_at(endpoint)?.ready().await
+    }
+
+    /// As [`Client::caught_up`], for the node at this endpoint.
+    ///
+    /// # Errors
+    /// The node does not respond.
+    pub async fn caught_up_at(&self, endpoint: &Endpoint) -> Result<Readiness, Error> {
+        self.anonymous_at(endpoint)?.caught_up().await
+    }
+
+    /// The checks of readiness need no credentials, so an arbitrary endpoint does not receive them.
+    fn anonymous_at(&self, endpoint: &Endpoint) -> Result<Self, Error> {
         let security = Security { tls: self.shared.tls(), credentials: None };
         let endpoint =
             endpoint.clone().with_tls(endpoint.is_tls() || self.endpoints().any(Endpoint::is_tls));
-        Self::with_security(&[endpoint], self.options, security)?.ready().await
+        Self::with_security(&[endpoint], self.options, security)
     }
 
     /// Checks that a server answers, and accepts the client's credentials. It needs no permission.

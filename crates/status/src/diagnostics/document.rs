@@ -37,6 +37,9 @@ pub struct DiagnosticsReport {
     pub locks: LocksView,
     /// The streams and consumer groups that matter most in the shards that it leads.
     pub queues: QueuesView,
+    /// The seconds since it last accepted each old password, by the password's serial number.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub old_passwords_idle_seconds: BTreeMap<u64, u64>,
     /// With `full=true`: the latest lines of its log.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub log: Vec<String>,

@@ -1,9 +1,12 @@
 //! Users, roles, keys and receipts as JSON.
 
+use std::collections::BTreeMap;
+use std::time::Duration;
+
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use ringfort_auth::{Caller, Grant, Password, PublicKey, Receipt, Role, User, Verb};
+use ringfort_auth::{Caller, Grant, Password, PublicKey, Receipt, Role, User, Verb, unix_seconds};
 use ringfort_request::Refusal;
 use ringfort_types::NodeId;
 use serde::de::IgnoredAny;
@@ -19,6 +22,7 @@ use crate::rules::outcome::invalid;
 pub(crate) struct UserChange {
     pub(crate) password: Option<Option<Password>>,
     pub(crate) roles: Option<Vec<String>>,
+    pub(crate) keep_old: Option<Duration>,
 }
 
 pub(crate) fn parse_user(body: &Bytes) -> Result<UserChange, Refusal> {
@@ -28,11 +32,18 @@ pub(crate) fn parse_user(body: &Bytes) -> Result<UserChange, Refusal> {
         #[serde(default, deserialize_with = "present")]
         password: Option<Option<String>>,
         roles: Option<Vec<String>>,
+        keep_old_ms: Option<u64>,
     }
 
     let given: Given = parse_secret(body, r#"{"password":"…","roles":["…"]}"#)?;
     let password = given.password.map(|text| text.map(Password::new).transpose()).transpose()?;
-    Ok(UserChange { password, roles: given.roles })
+    let keep_old = given.keep_old_ms.map(Duration::from_millis);
+    if keep_old.is_some() && (given.roles.is_some() || matches!(password, Some(None))) {
+        return Err(invalid(
+            "keep_old_ms cannot be combined with roles, or with a password of null",
+        ));
+    }
+    Ok(UserChange { password, roles: given.roles, keep_old })
 }
 
 /// Tells `null`, which removes the password, from an omitted member.
@@ -103,8 +114,26 @@ pub(crate) fn caller(caller: &Caller) -> Value {
     })
 }
 
-pub(crate) fn user(name: &str, user: &User) -> Value {
-    json!({"name": name, "roles": user.roles, "has_password": user.password.is_some()})
+/// The use of old passwords in the whole cluster.
+#[derive(Default)]
+pub(crate) struct OldUses {
+    /// The seconds since the last use, by the serial number of the password.
+    pub(crate) idle_seconds: BTreeMap<u64, u64>,
+    /// The nodes that did not answer.
+    pub(crate) unreachable: Vec<String>,
+}
+
+pub(crate) fn user(name: &str, user: &User, uses: &OldUses) -> Value {
+    let mut document =
+        json!({"name": name, "roles": user.roles, "has_password": user.password.is_some()});
+    if let Some(old) = user.old_password(unix_seconds()) {
+        document["old_password"] = json!({
+            "expires": old.expires,
+            "idle_seconds": uses.idle_seconds.get(&old.serial),
+            "unreachable": uses.unreachable,
+        });
+    }
+    document
 }
 
 pub(crate) fn role(name: &str, role: &Role) -> Value {

@@ -2,17 +2,19 @@
 
 use http::Method;
 use ringfort_auth::{Accounts, Caller, Change, CredentialKind, ROOT, unix_seconds};
-use ringfort_request::{Code, Refusal};
+use ringfort_request::{Code, Context, Refusal};
+use ringfort_status::diagnostics::DiagnosticsReport;
 use serde_json::{Value, json};
 
 use super::cluster::render;
 use super::route::AuthRoute;
 use crate::Administration;
+use crate::backend::Inquiry;
 use crate::http::request::call::Call;
 use crate::http::request::head::Head;
 use crate::http::request::upload::Arriving;
 use crate::http::request::{json_body, percent, query};
-use crate::http::response::auth_json;
+use crate::http::response::auth_json::{self, OldUses};
 use crate::http::response::reply::Reply;
 use crate::rules::admission::Limit;
 
@@ -52,9 +54,34 @@ pub(crate) async fn serve<B: Administration>(
             let document = json!({"token": token.text, "expires_in": token.expires_in.as_secs()});
             return Ok(Reply { is_secret: true, ..Reply::json(render(&document)) });
         }
-        None => read(&backend.authenticator().accounts(), &caller, route)?,
+        None => {
+            let accounts = backend.authenticator().accounts();
+            let shows_old = matches!(route, AuthRoute::User(_) | AuthRoute::Users)
+                && accounts.users.values().any(|user| user.old_password(unix_seconds()).is_some());
+            let uses = match shows_old {
+                true => Box::pin(old_uses(backend, &context)).await?,
+                false => OldUses::default(),
+            };
+            read(&accounts, &caller, route, &uses)?
+        }
     };
     Ok(Reply::json(render(&document)))
+}
+
+/// Asks all nodes when they last accepted each old password. The nodes also see the uses through routers.
+async fn old_uses(backend: &impl Administration, context: &Context) -> Result<OldUses, Refusal> {
+    let mut uses = OldUses::default();
+    for (node, answer) in backend.inquire(context, Inquiry::Figures).await? {
+        let Ok(report) = super::overview::parse::<DiagnosticsReport>(answer) else {
+            uses.unreachable.push(node);
+            continue;
+        };
+        for (serial, idle) in report.old_passwords_idle_seconds {
+            let least = uses.idle_seconds.entry(serial).or_insert(idle);
+            *least = idle.min(*least);
+        }
+    }
+    Ok(uses)
 }
 
 /// Only a password gets a token. Other credentials could otherwise outlive their expiry and their revocation.
@@ -78,6 +105,13 @@ async fn change_with_body<B: Administration>(
         AuthRoute::Role(raw) => Change::PutRole(name_of(raw)?, auth_json::parse_role(body)?),
         AuthRoute::User(raw) => {
             let (name, user) = (name_of(raw)?, auth_json::parse_user(body)?);
+            if let Some(keep) = user.keep_old {
+                let password = match user.password.flatten() {
+                    Some(new) => Some(backend.authenticator().hash_for(&name, new).await?),
+                    None => None,
+                };
+                return Ok(Change::KeepOld { name, password, keep });
+            }
             let password = match user.password {
                 Some(Some(password)) => Some(Some(hash(password).await?)),
                 other => other.map(|_| None),
@@ -100,8 +134,13 @@ fn change_without_body(route: AuthRoute<'_>) -> Result<Option<Change>, Refusal> 
     }))
 }
 
-fn read(accounts: &Accounts, caller: &Caller, route: AuthRoute<'_>) -> Result<Value, Refusal> {
-    let user = |name: &str| Some(auth_json::user(name, accounts.users.get(name)?));
+fn read(
+    accounts: &Accounts,
+    caller: &Caller,
+    route: AuthRoute<'_>,
+    uses: &OldUses,
+) -> Result<Value, Refusal> {
+    let user = |name: &str| Some(auth_json::user(name, accounts.users.get(name)?, uses));
     let role = |name: &str| Some(auth_json::role(name, &accounts.role(name)?));
     let absent = |what: &str, raw: &str| {
         let detail = format!("there is no {what} {}", query::shown(raw.as_bytes()));

@@ -132,7 +132,7 @@ pub(super) async fn samples<B: Administration>(
     Ok(Reply::json(render(&Document { step_ms: SAMPLE_STEP.as_millis(), nodes, missing })))
 }
 
-fn parse<T: DeserializeOwned>(answer: Result<Bytes, Refusal>) -> Result<T, Refusal> {
+pub(super) fn parse<T: DeserializeOwned>(answer: Result<Bytes, Refusal>) -> Result<T, Refusal> {
     serde_json::from_slice(&answer?)
         .map_err(|error| Refusal::new(Code::Internal, format!("its answer is malformed: {error}")))
 }

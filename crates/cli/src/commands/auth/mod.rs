@@ -35,7 +35,9 @@ async fn run_user(command: &UserCommand) -> Ran<'_> {
         UserCommand::List(connection) => (user::list(connection).await, connection),
         UserCommand::Show(Named { name, rest }) => (user::show(name, rest).await, rest),
         UserCommand::Add(Named { name, rest }) => (user::add(name, rest).await, &rest.connection),
-        UserCommand::Set(Named { name, rest }) => (user::set(name, rest).await, &rest.connection),
+        UserCommand::Set(Named { name, rest }) => {
+            (user::set(name, rest).await, &rest.user.connection)
+        }
         UserCommand::Remove(Named { name, rest }) => {
             (user::remove(name, rest).await, &rest.connection)
         }

@@ -14,6 +14,10 @@ pub(super) fn print(connection: &Connection, done: &str, confirmation: &Confirma
         Format::Json => output::print_answer(&json!(confirmation)),
         Format::Table => output::say(&text(done, confirmation)),
     }
+    exit(confirmation)
+}
+
+fn exit(confirmation: &Confirmation) -> Exit {
     if confirmation.mirror_lacking.is_empty() { Exit::Done } else { Exit::Unknown }
 }
 
@@ -37,7 +41,7 @@ pub(super) fn print_with(
             output::say(&text(done, confirmation));
         }
     }
-    Exit::Done
+    exit(confirmation)
 }
 
 /// Prints the receipt of a removal. The answer is no if there was nothing to remove.

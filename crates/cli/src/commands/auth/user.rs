@@ -1,11 +1,13 @@
 //! `ringfort auth user`.
 
-use ringfort_client::{AccountChange, Client, Confirmation, User, UserChange};
+use std::time::Duration;
+
+use ringfort_client::{AccountChange, Client, Confirmation, OldPassword, User, UserChange};
 use serde_json::json;
 
 use super::receipt;
 use crate::access::secret;
-use crate::arguments::{ChangeArguments, Connection, UserArguments};
+use crate::arguments::{ChangeArguments, Connection, UserArguments, UserSetArguments};
 use crate::commands::confirm::{Decision, decide};
 use crate::exit::{Exit, Failure};
 use crate::output::{self, Format};
@@ -38,26 +40,41 @@ pub(super) async fn add(name: &str, arguments: &UserArguments) -> Result<Exit, F
         let what = format!("user {name:?} exists already; `ringfort auth user set` changes it");
         return Err(Failure::new(Exit::No, what));
     }
-    let receipt = put(name, arguments, arguments.ask_password || !is_external(name)).await?;
+    let receipt = put(name, arguments, arguments.ask_password || !is_external(name), None).await?;
     Ok(receipt::print(&arguments.connection, &format!("user {name:?} is added"), &receipt))
 }
 
-pub(super) async fn set(name: &str, arguments: &UserArguments) -> Result<Exit, Failure> {
+pub(super) async fn set(name: &str, arguments: &UserSetArguments) -> Result<Exit, Failure> {
+    let (keep_old, arguments) = (arguments.keep_old, &arguments.user);
     let UserArguments { roles, no_roles, new_password_file, ask_password, no_password, connection } =
         arguments;
-    if roles.is_empty() && new_password_file.is_none() && !(no_roles | ask_password | no_password) {
+    let changes_password =
+        new_password_file.is_some() || keep_old.is_some() || ask_password | no_password;
+    if roles.is_empty() && !no_roles && !changes_password {
         return Err(Failure::usage(
-            "say what to change: --role, --no-roles, --new-password-file, --ask-password or --no-password",
+            "say what to change: --role, --no-roles, --new-password-file, --ask-password, --no-password or --keep-old",
         ));
     }
     let mut user = existing(name, connection).await?;
-    let receipt = put(name, arguments, *ask_password).await?;
+    let receipt = put(name, arguments, *ask_password, keep_old).await?;
     // The change may have revoked this command's own credentials, so the user is not read again.
     if *no_roles || !roles.is_empty() {
         user.roles.clone_from(roles);
     }
     user.has_password =
         !no_password && (user.has_password || *ask_password || new_password_file.is_some());
+    if changes_password {
+        user.old_password = None;
+    }
+    if keep_old.is_some_and(|time| !time.is_zero()) {
+        // This change has revoked nothing yet.
+        match existing(name, connection).await {
+            Ok(now) => user = now,
+            Err(failure) => {
+                failure.about("the old password is kept, but its use is unknown").report()
+            }
+        }
+    }
     let (done, document) = (format!("user {name:?} is set"), json!(user));
     Ok(receipt::print_with(connection, &done, &receipt, "user", document, &table(&[user])))
 }
@@ -85,8 +102,13 @@ pub(super) async fn remove(name: &str, change: &ChangeArguments) -> Result<Exit,
     })
 }
 
-async fn put(name: &str, arguments: &UserArguments, asks: bool) -> Result<Confirmation, Failure> {
-    let mut change = UserChange::default();
+async fn put(
+    name: &str,
+    arguments: &UserArguments,
+    asks: bool,
+    keep_old: Option<Duration>,
+) -> Result<Confirmation, Failure> {
+    let mut change = keep_old.into_iter().fold(UserChange::default(), UserChange::keeping_old);
     if arguments.no_roles || !arguments.roles.is_empty() {
         change = change.with_roles(&arguments.roles);
     }
@@ -126,5 +148,21 @@ fn table(users: &[User]) -> String {
             output::list(&user.roles),
         ]);
     }
-    output::table_text(table)
+    let olds =
+        users.iter().filter_map(|user| Some(old_line(&user.name, user.old_password.as_ref()?)));
+    output::table_text(table) + &olds.collect::<String>()
+}
+
+fn old_line(name: &str, old: &OldPassword) -> String {
+    let until = output::date(old.expires.try_into().unwrap_or(i64::MAX));
+    let used = match old.idle_seconds {
+        Some(0..=1) => "is in use now".to_owned(),
+        Some(idle) => format!("was last used {} ago", output::span(idle.saturating_mul(1000))),
+        None => "has no recorded use since the change".to_owned(),
+    };
+    let unknown = match &old.unreachable[..] {
+        [] => String::new(),
+        nodes => format!("; its use is unknown on {}", output::list(nodes)),
+    };
+    format!("the old password of {name:?} is valid until {until}, and {used}{unknown}\n")
 }

@@ -1,6 +1,7 @@
 //! The requests and responses of `/v1/auth`.
 
 use std::fmt;
+use std::time::Duration;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -71,6 +72,23 @@ pub struct User {
     /// Whether the user can log in with a password.
     #[serde(default)]
     pub has_password: bool,
+    /// The previous password, while it is still valid.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub old_password: Option<OldPassword>,
+}
+
+/// A password that [`UserChange::keeping_old`] has kept.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
+#[non_exhaustive]
+pub struct OldPassword {
+    /// The end of its validity, in seconds since 1970.
+    pub expires: u64,
+    /// The time since a node last accepted the password or one of its tokens. `None`: no node that answered has done so since the change, or
+    /// since that node's start.
+    pub idle_seconds: Option<u64>,
+    /// The nodes whose uses are unknown.
+    #[serde(default)]
+    pub unreachable: Vec<String>,
 }
 
 /// A named set of grants.
@@ -121,6 +139,8 @@ pub struct UserChange {
     password: Option<Option<String>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     roles: Option<Vec<String>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    keep_old_ms: Option<u64>,
 }
 
 impl UserChange {
@@ -128,6 +148,13 @@ impl UserChange {
     #[must_use]
     pub fn with_password(self, password: impl Into<String>) -> Self {
         Self { password: Some(Some(password.into())), ..self }
+    }
+
+    /// Keeps the old password valid for this time. Without a new password, only that time changes, and zero ends the old password. The server
+    /// refuses this together with roles.
+    #[must_use]
+    pub fn keeping_old(self, time: Duration) -> Self {
+        Self { keep_old_ms: Some(time.as_millis().try_into().unwrap_or(u64::MAX)), ..self }
     }
 
     /// Removes the password.

@@ -4,6 +4,6 @@ mod calls;
 mod documents;
 
 pub use documents::{
-    AccountChange, Confirmation, Grant, Identity, Receipt, Role, SigningKey, Token, User,
-    UserChange, Users,
+    AccountChange, Confirmation, Grant, Identity, OldPassword, Receipt, Role, SigningKey, Token,
+    User, UserChange, Users,
 };

@@ -16,8 +16,8 @@ use ringfort_auth::{Accounts, Caller, Change, ROOT, Receipt, SigningKey, Token, 
 use ringfort_cluster::control::{AccountsRecord, Command, CommandRequest};
 use ringfort_listener::clock;
 use ringfort_node::{Wait, Waited};
-use ringfort_request::{Code, Refusal};
-use ringfort_types::{Epoch, Monotonic, NodeId, Outcome, Version, join_names};
+use ringfort_request::{Cause, Code, Refusal};
+use ringfort_types::{Epoch, FeatureLevel, Monotonic, NodeId, Outcome, Version, join_names};
 
 use crate::services::accounts::{self, RESET_FILE};
 use crate::services::cluster::changes::before;
@@ -148,6 +148,16 @@ async fn store(
             return Err(refusal);
         }
         caller.into_iter().try_for_each(|caller| present.confirm(caller))?;
+        let level = shell.map().settings().feature_level;
+        if matches!(change, Change::KeepOld { .. }) && level < FeatureLevel::OLD_PASSWORDS {
+            let detail = format!(
+                "an old password can be kept from feature level {} on, and the cluster has level {level}: finish the upgrade first",
+                FeatureLevel::OLD_PASSWORDS
+            );
+            return Err(
+                Refusal::not_applied(Code::Conflict, detail).with_cause(Cause::NeedsUpgrade)
+            );
+        }
         let mut next = present.changed(change, unix_seconds())?;
         if next == present {
             return Ok((false, replaces));

@@ -38,6 +38,7 @@ pub(crate) async fn change(
         Change::Enable(_)
             | Change::Disable
             | Change::PutUser { .. }
+            | Change::KeepOld { .. }
             | Change::DeleteUser(_)
             | Change::PutRole(..)
             | Change::DeleteRole(_)

@@ -20,6 +20,7 @@ mod copy;
 mod doctor;
 mod formats;
 pub(crate) mod in_place;
+pub(crate) mod init;
 mod lock;
 pub(crate) mod messages;
 pub(crate) mod mirror;
@@ -36,8 +37,8 @@ pub(crate) use certs::{
 };
 pub(crate) use cluster::{
     ChangeArguments, ClusterArguments, ClusterCommand, CordonArguments, DamageChoice,
-    DrainArguments, LiftRefusalArguments, RecoverArguments, RemoveArguments, SetArguments,
-    SetNodeArguments, UpgradeCommand,
+    DrainArguments, LiftRefusalArguments, RecoverArguments, RemoveArguments, RetireArguments,
+    SetArguments, SetNodeArguments, UpgradeCommand,
 };
 pub(crate) use connection::Connection;
 pub(crate) use copy::{ExportArguments, ImportArguments, RetryArguments};
@@ -74,6 +75,9 @@ pub(crate) fn parse(words: &[OsString]) -> Result<Command, clap::Error> {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
+    /// Write the certificates, passwords and configuration files of a secured cluster
+    #[command(after_help = init::EXAMPLES)]
+    Init(init::InitArguments),
     /// Run one node
     #[command(after_help = SERVER_EXAMPLES)]
     Server(ServerArguments),
@@ -103,7 +107,7 @@ pub(crate) enum Command {
     /// Show and administer a cluster
     #[command(subcommand)]
     Cluster(ClusterCommand),
-    /// Check whether one node is ready: for containers and load balancers
+    /// Check whether one node is ready, or wait until the next node may be stopped
     #[command(after_help = HEALTH_EXAMPLES)]
     Health(HealthArguments),
     /// Limit the bytes below a prefix, or make the prefix a cache
@@ -260,13 +264,18 @@ Exits with 0 if the node is ready. Otherwise, prints the reason and exits with 3
 
 Examples:
   ringfort health --endpoint http://127.0.0.1:7400
-  ringfort health --local --caught-up";
+  ringfort health --local --caught-up
+  ringfort health --wait --timeout 10m";
 
 #[derive(Debug, Args)]
 pub(crate) struct HealthArguments {
     /// Also require that the node's own replicas are up to date, so that another node may be stopped
     #[arg(long)]
     pub(crate) caught_up: bool,
+    /// Wait until the cluster is healthy and every node has caught up, so that the next node may be stopped. Needs the permission `cluster`.
+    /// There is no limit without --timeout
+    #[arg(long, conflicts_with = "local")]
+    pub(crate) wait: bool,
     /// Ask the only node or router of this container or machine, at the address in its settings. Sends no credentials, and accepts any certificate
     #[arg(long, conflicts_with = "endpoints")]
     pub(crate) local: bool,

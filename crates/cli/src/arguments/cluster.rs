@@ -86,6 +86,15 @@ Examples:
   ringfort cluster remove b --dry-run
   ringfort cluster remove b --yes --wait --timeout 10m";
 
+const RETIRE_HELP: &str = "\
+Checks that the other nodes keep the tolerance of a zone's loss and have space for the data, drains
+the node, waits until you have stopped it, and removes it. A node that is down is removed at once.
+If the command is interrupted, run it again. There is no time limit without --timeout.
+
+Examples:
+  ringfort cluster retire b --dry-run
+  ringfort cluster retire b";
+
 const RECOVER_HELP: &str = "\
 Stop all surviving nodes first, and give the data directory or the report of each. Every other node
 counts as lost, and must stay off. The command lists what each shard may have lost, and asks. If it
@@ -149,6 +158,9 @@ pub(crate) enum ClusterCommand {
     /// Let a cordoned node lead again
     #[command(after_help = UNCORDON_HELP)]
     Uncordon(CordonArguments),
+    /// Take a node out of the cluster: check, drain and remove it
+    #[command(after_help = RETIRE_HELP)]
+    Retire(RetireArguments),
     /// Move all data off a node, so that it can be stopped
     #[command(after_help = DRAIN_HELP)]
     Drain(DrainArguments),
@@ -188,6 +200,7 @@ impl ClusterCommand {
             Self::Set(arguments) => &arguments.change.connection,
             Self::Cordon(arguments) | Self::Uncordon(arguments) => &arguments.change.connection,
             Self::Drain(arguments) => &arguments.change.connection,
+            Self::Retire(arguments) => &arguments.change.connection,
             Self::Remove(arguments) => &arguments.change.connection,
         };
         connection.output
@@ -300,6 +313,17 @@ pub(crate) struct RemoveArguments {
     pub(crate) zones: ZoneArguments,
     #[command(flatten)]
     pub(crate) wait: WaitArguments,
+    #[command(flatten)]
+    pub(crate) change: ChangeArguments,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct RetireArguments {
+    /// The node's id
+    #[arg(value_parser = node_id)]
+    pub(crate) node: NodeId,
+    #[command(flatten)]
+    pub(crate) zones: ZoneArguments,
     #[command(flatten)]
     pub(crate) change: ChangeArguments,
 }

@@ -44,7 +44,11 @@ impl Connection {
 
     /// As [`Connection::client`], for a command whose time limit is for many requests and may be longer than that of one.
     pub(crate) fn waiting_client(&self) -> Result<Client, Failure> {
-        let access = self.access()?;
+        self.waiting_client_at(self.access()?)
+    }
+
+    /// The same with this access instead of that of the flags.
+    pub(crate) fn waiting_client_at(&self, access: &Access) -> Result<Client, Failure> {
         self.client_of(access, self.timeout_of(access).min(Duration::from_millis(TIMEOUT_MS_MAX)))
     }
 

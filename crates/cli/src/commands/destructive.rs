@@ -24,6 +24,7 @@ pub(super) fn connection(command: &Command) -> Option<&Connection> {
         ) => it.connection(),
         Command::Quota(QuotaCommand::Set(it)) if it.evict => &it.connection,
         Command::Cluster(ClusterCommand::Drain(it)) => &it.change.connection,
+        Command::Cluster(ClusterCommand::Retire(it)) => &it.change.connection,
         Command::Cluster(ClusterCommand::Remove(it)) => &it.change.connection,
         Command::Cluster(ClusterCommand::Upgrade(UpgradeCommand::Finish(it))) => &it.connection,
         Command::Mirror(it) if !matches!(it, MirrorCommand::Status(_)) => it.connection(),

@@ -1,8 +1,13 @@
-//! `ringfort health`: whether one node is ready.
+//! `ringfort health`: whether one node is ready, and whether the next node may be stopped.
 
+use futures_util::future::join_all;
+use ringfort_client::{Client, Endpoint, Error};
+use ringfort_status::health::{Health, State};
+use ringfort_status::{ClusterReport, FailedCheck, NodeState, NodeView};
 use serde_json::json;
 
-use crate::arguments::HealthArguments;
+use super::polling::{self, Look};
+use crate::arguments::{Connection, HealthArguments};
 use crate::exit::{Exit, Failure};
 use crate::local;
 use crate::output::{self, Format};
@@ -10,6 +15,9 @@ use crate::starting::failed_checks;
 
 pub(crate) async fn run(arguments: HealthArguments) -> Result<Exit, Failure> {
     let connection = &arguments.connection;
+    if arguments.wait {
+        return wait(connection).await.map_err(|failure| failure.in_format(connection.output));
+    }
     let client = match arguments.local {
         true => connection.client_at(&local::access()?)?,
         false => connection.client()?,
@@ -27,7 +35,7 @@ pub(crate) async fn run(arguments: HealthArguments) -> Result<Exit, Failure> {
             "the endpoint is a router, which does not know whether a node has caught up: give that node as --endpoint",
         ));
     }
-    let failing = ringfort_status::FailedCheck::describe(&failed_checks(&readiness));
+    let failing = FailedCheck::describe(&failed_checks(&readiness));
     match connection.output {
         Format::Json => {
             output::print_json(&json!({ "ready": readiness.ready, "checks": readiness.checks }))?;
@@ -36,4 +44,54 @@ pub(crate) async fn run(arguments: HealthArguments) -> Result<Exit, Failure> {
         Format::Table => output::print_line(&format!("not ready: {failing}"))?,
     }
     Ok(if readiness.ready { Exit::Done } else { Exit::NotDone })
+}
+
+async fn wait(connection: &Connection) -> Result<Exit, Failure> {
+    let (client, format) = (connection.waiting_client()?, connection.output);
+    let look = async || look(&client).await;
+    let cluster = polling::until(connection.given_timeout(), format, look).await?;
+    // Such a cluster is as safe as it can get, so waiting would not help.
+    let is_tolerant = cluster.replication_factor >= 3 && cluster.nodes.len() >= 3;
+    match format {
+        Format::Json => {
+            output::print_json(&json!({ "ready": true, "survives_stop": is_tolerant }))?
+        }
+        Format::Table if is_tolerant => output::print_line("ready: you can stop the next node")?,
+        Format::Table => output::print_line(
+            "ready, but keys have fewer than three copies: stopping a node interrupts their service",
+        )?,
+    }
+    Ok(Exit::Done)
+}
+
+/// A report can be a few seconds old, and miss a node that has just been stopped. So each node is asked too.
+async fn look(client: &Client) -> Result<Look<ClusterReport>, Error> {
+    let (cluster, answered_at) = client.report().await?;
+    // A fenced cluster and a broken mirror stay degraded, and survive a restart like any other cluster.
+    let cluster = ClusterReport { mirror: None, ..cluster };
+    let health = Health::of(&cluster, None);
+    if health.state != State::Healthy {
+        return Ok(Look::Waiting(health.summary));
+    }
+    let members = cluster.nodes.iter().filter(|node| node.state != NodeState::Left);
+    let lacks = join_all(members.map(|node| lack(client, node, &answered_at))).await;
+    Ok(lacks.into_iter().flatten().next().map_or(Look::Done(cluster), Look::Waiting))
+}
+
+/// Why a node does not count as caught up.
+async fn lack(client: &Client, node: &NodeView, model: &Endpoint) -> Option<String> {
+    let id = &node.id;
+    let endpoint = match node.client.parse::<Endpoint>() {
+        Ok(endpoint) => endpoint.with_scheme_of(model),
+        Err(error) => return Some(format!("node {id} cannot be asked: {error}")),
+    };
+    match client.caught_up_at(&endpoint).await {
+        Err(error) => Some(format!("node {id} does not answer at its advertised address: {error}")),
+        Ok(readiness) if !readiness.ready => {
+            let failing = FailedCheck::describe(&failed_checks(&readiness));
+            Some(format!("node {id} is not ready ({failing})"))
+        }
+        Ok(readiness) if readiness.checks.iter().any(|check| check.name == "caught_up") => None,
+        Ok(_) => Some(format!("node {id} advertises {endpoint}, where no node answers for itself")),
+    }
 }

@@ -15,11 +15,13 @@ mod dev;
 mod dev_router;
 mod doctor;
 mod health;
+mod init;
 mod kv;
 mod lock;
 mod mirror;
 mod node_process;
 mod operation;
+mod polling;
 mod progress;
 mod quota;
 mod redis;
@@ -41,6 +43,7 @@ pub(crate) fn run(command: Command) -> Result<ExitCode, Failure> {
         connection.name_cluster();
     }
     let ended = match command {
+        Command::Init(arguments) => init::run(&arguments),
         Command::Server(arguments) => server::run(&arguments),
         Command::Router(arguments) => server::run_router(&arguments),
         Command::Dev(arguments) => dev::run(&arguments),

@@ -19,6 +19,7 @@ mod messages;
 mod mirror;
 mod monitoring;
 mod offline;
+mod operations;
 mod pairs;
 mod quotas;
 mod redis;

@@ -13,7 +13,6 @@ use super::certificate::Certificate;
 use super::files::{AUTHORITY, REVOCATION_LIST, damaged, not_created, unusable, write};
 use crate::arguments::AuthorityArguments;
 use crate::exit::Failure;
-use crate::output;
 
 /// How the name of every authority of this command begins.
 const NAME: &str = "Ringfort";
@@ -47,9 +46,7 @@ impl Authority {
         write(&key_path, &key.serialize_pem(), 0o600)?;
         let list = Self::new(&name, key).sign_list(1.into(), Vec::new())?;
         write(&arguments.dir.join(REVOCATION_LIST), &list, 0o644)?;
-        write(&path, &certificate.pem(), 0o644)?;
-        output::print_answer(&path.display());
-        Ok(())
+        write(&path, &certificate.pem(), 0o644)
     }
 
     /// Reads an authority. During a rotation its file has several certificates, and the key selects one.

@@ -10,8 +10,8 @@ use tempfile::NamedTempFile;
 
 use crate::exit::Failure;
 
-pub(super) const AUTHORITY: &str = "ca.pem";
-pub(super) const REVOCATION_LIST: &str = "ca.crl";
+pub(crate) const AUTHORITY: &str = "ca.pem";
+pub(crate) const REVOCATION_LIST: &str = "ca.crl";
 /// Users have a directory of their own, because a user and a node may have the same name.
 pub(super) const USERS: &str = "users";
 pub(super) const ROUTERS: &str = "routers";
@@ -29,7 +29,7 @@ pub(super) fn write(path: &Path, text: &str, mode: u32) -> Result<(), Failure> {
     write().map(drop).map_err(|error| failed(path, &error))
 }
 
-pub(super) fn failed(path: &Path, error: &std::io::Error) -> Failure {
+pub(crate) fn failed(path: &Path, error: &std::io::Error) -> Failure {
     Failure::not_done(format_args!("{}: {error}", path.display()))
 }
 
@@ -44,6 +44,6 @@ pub(super) fn unusable(error: FileError) -> Failure {
     }
 }
 
-pub(super) fn damaged(path: &Path, error: impl std::fmt::Display) -> Failure {
+pub(crate) fn damaged(path: &Path, error: impl std::fmt::Display) -> Failure {
     Failure::usage(format_args!("{} cannot be used: {error}", path.display()))
 }

@@ -20,22 +20,23 @@ use crate::exit::Failure;
 use crate::output;
 
 /// Every node has these names, for health checks and commands on its own machine.
-const LOOPBACK: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
+pub(crate) const LOOPBACK: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 /// All but the unreserved characters of RFC 3986.
 const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 
-/// Creates what is missing. The authority's key is needed only then.
-pub(super) fn init(arguments: &IssueArguments) -> Result<(), Failure> {
+/// Creates what is missing, and calls `written` with each new certificate. The authority's key is needed only then.
+pub(crate) fn init(arguments: &IssueArguments, written: fn(&Path)) -> Result<(), Failure> {
     let holders = holders(arguments)?;
     let dir = &arguments.authority.dir;
     std::fs::create_dir_all(dir).map_err(|error| failed(dir, &error))?;
     if !dir.join(AUTHORITY).exists() {
         Authority::create(&arguments.authority)?;
+        written(&dir.join(AUTHORITY));
     }
     for holder in holders {
         let path = holder.path(dir, "pem");
         if !path.exists() || !holder.path(dir, "key").exists() {
-            holder.issue(&Authority::open(&arguments.authority)?, arguments)?;
+            holder.issue(&Authority::open(&arguments.authority)?, arguments, written)?;
         } else if !matches!(holder, Holder::User(_)) && !arguments.hosts.is_empty() {
             output::say(&format!(
                 "{} is kept with its names; certs issue changes them",
@@ -54,7 +55,21 @@ pub(super) fn issue(arguments: &IssueArguments) -> Result<(), Failure> {
         ));
     }
     let authority = Authority::open(&arguments.authority)?;
-    holders.iter().try_for_each(|holder| holder.issue(&authority, arguments))
+    holders.iter().try_for_each(|holder| holder.issue(&authority, arguments, print_path))
+}
+
+pub(super) fn print_path(path: &Path) {
+    output::print_answer(&path.display());
+}
+
+/// Checks the arguments without writing a file.
+pub(crate) fn check(arguments: &IssueArguments) -> Result<(), Failure> {
+    holders(arguments).map(drop)
+}
+
+/// The DNS names and IP addresses in a certificate.
+pub(crate) fn hosts_of(path: &Path) -> Result<Vec<String>, Failure> {
+    Ok(Certificate::read(path)?.hosts)
 }
 
 enum Holder {
@@ -73,7 +88,7 @@ fn holders(arguments: &IssueArguments) -> Result<Vec<Holder>, Failure> {
     }
     if let Some(host) = arguments.hosts.iter().find(|host| !is_host(host)) {
         return Err(Failure::usage(format_args!(
-            "--host needs a DNS name or an IP address, without scheme, port or brackets; got {host:?}"
+            "a host is a DNS name or an IP address, without scheme, port or brackets; got {host:?}"
         )));
     }
     let nodes = arguments.nodes.iter().map(|node| Holder::Node(node.to_string()));
@@ -91,7 +106,12 @@ impl Holder {
         }
     }
 
-    fn issue(&self, authority: &Authority, arguments: &IssueArguments) -> Result<(), Failure> {
+    fn issue(
+        &self,
+        authority: &Authority,
+        arguments: &IssueArguments,
+        written: fn(&Path),
+    ) -> Result<(), Failure> {
         let dir = &arguments.authority.dir;
         let path = self.path(dir, "pem");
         let earlier = path.exists().then(|| Certificate::read(&path));
@@ -106,7 +126,7 @@ impl Holder {
         // A node that starts between the two finds that they do not match, and says so.
         write(&self.path(dir, "key"), &private, 0o600)?;
         write(&path, &signed, 0o644)?;
-        output::print_answer(&path.display());
+        written(&path);
         match earlier {
             Some(Ok(Certificate { serial, .. })) => output::say(&format!(
                 "this does not revoke the earlier certificate; `ringfort certs revoke --serial {serial:x}` does"

@@ -2,8 +2,8 @@
 
 mod authority;
 mod certificate;
-mod files;
-mod issue;
+pub(super) mod files;
+pub(super) mod issue;
 mod revoke;
 mod show;
 
@@ -12,7 +12,7 @@ use crate::exit::{Exit, Failure};
 
 pub(crate) fn run(command: &CertsCommand) -> Result<Exit, Failure> {
     match command {
-        CertsCommand::Init(arguments) => issue::init(arguments),
+        CertsCommand::Init(arguments) => issue::init(arguments, issue::print_path),
         CertsCommand::Issue(arguments) => issue::issue(arguments),
         CertsCommand::Show(arguments) => {
             show::run(arguments).map_err(|failure| failure.in_format(arguments.output))

@@ -124,7 +124,7 @@ fn client(arguments: &ChangeArguments, waits: bool) -> Result<Client, Failure> {
     }
 }
 
-async fn send(
+pub(super) async fn send(
     client: &Client,
     arguments: &ChangeArguments,
     change: &ClusterChange,

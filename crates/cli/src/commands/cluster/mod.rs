@@ -7,6 +7,7 @@ mod lift_refusal;
 mod recover;
 #[cfg(test)]
 mod repetition_tests;
+mod retire;
 mod route;
 mod settings;
 mod status;
@@ -55,6 +56,7 @@ async fn dispatch(command: ClusterCommand) -> Result<Exit, Failure> {
         ClusterCommand::Uncordon(arguments) => cordon::set(&arguments, false).await,
         ClusterCommand::Drain(arguments) => change::drain(&arguments).await,
         ClusterCommand::Remove(arguments) => change::remove(&arguments).await,
+        ClusterCommand::Retire(arguments) => retire::run(&arguments).await,
         ClusterCommand::Recover(arguments) => recover::run(&arguments).await,
         ClusterCommand::LiftRefusal(arguments) => lift_refusal::run(&arguments),
     }

@@ -9,7 +9,7 @@
 mod bundle;
 pub(crate) mod locks;
 pub(crate) mod requests;
-mod survey;
+pub(crate) mod survey;
 mod text;
 
 use ringfort_status::doctor::{self, Finding, Survey};

@@ -22,7 +22,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// How much is asked for.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Depth {
+pub(crate) enum Depth {
     Figures,
     /// Also logs and metrics.
     Full,
@@ -50,11 +50,11 @@ struct Visit {
 
 /// # Errors
 /// No endpoint says anything, the nodes run an unsupported version, or the credentials are refused.
-pub(super) async fn take(connection: &Connection, depth: Depth) -> Result<Survey, Failure> {
+pub(crate) async fn take(connection: &Connection, depth: Depth) -> Result<Survey, Failure> {
     let access = connection.access()?;
     let visit = |question: Question| {
         let only = Access { endpoints: vec![question.endpoint.clone()], ..access.clone() };
-        Ok::<_, Failure>(Visit::of(connection.client_at(&only)?, question))
+        Ok::<_, Failure>(Visit::of(connection.waiting_client_at(&only)?, question))
     };
     let first = access.endpoints.iter().cloned().map(|endpoint| {
         visit(Question { endpoint, node: None, is_relayed: false, wants_cluster: true, depth })

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::Command;
 
-use ringfort_testkit::command_line::{Ran, command, finish};
+use ringfort_testkit::command_line::{Ran, command, finish, run_in};
 use ringfort_testkit::manual;
 use serde_json::{Value, json};
 
@@ -86,15 +86,10 @@ fn tls_between_nodes_takes_what_the_guide_makes() {
 #[test]
 fn a_secured_node_takes_what_the_guide_makes() {
     let directory = tempfile::tempdir().unwrap();
-    std::fs::write(directory.path().join("a-secure.toml"), &files()["a-secure.toml"]).unwrap();
     let guide = manual::read(SECURE).unwrap();
-    let commands = guide.split_once("## Turn on security").unwrap().1.split("```").nth(1).unwrap();
-    let script = format!("ringfort() {{ \"$0\" \"$@\"; }}{}", commands.strip_prefix("sh").unwrap());
-    let mut shell = Command::new("bash");
-    shell
-        .args(["-ec", &script])
-        .arg(ringfort_testkit::command_line::executable())
-        .current_dir(directory.path());
-    assert!(shell.output().unwrap().status.success());
-    check(directory.path(), "a-secure.toml").exits(0);
+    let line = guide.lines().find_map(|line| line.trim().strip_prefix("ringfort init ")).unwrap();
+    run_in(directory.path(), &format!("init {line} --config-dir .")).exits(0);
+    let settings =
+        check(&directory.path().join("cluster/nodes/a"), "ringfort.toml").exits(0).json();
+    assert_eq!(settings["settings"]["listen.advertise_peer"]["value"], "a.example.org:7401");
 }

@@ -17,6 +17,7 @@ enum Needs {
 
 /// The commands that take no credentials.
 const OFFLINE: &[&str] = &[
+    "init",
     "server",
     "router",
     "dev",
@@ -102,6 +103,7 @@ const CONNECTING: &[(&str, &str, Needs, i32)] = &[
     ("cluster upgrade finish", "--yes", Permission, 0),
     ("cluster cordon", "a", Permission, 3),
     ("cluster uncordon", "a", Permission, 0),
+    ("cluster retire", "a --yes", Permission, 3),
     ("cluster drain", "a", Permission, 3),
     ("cluster remove", "a --yes", Permission, 3),
     ("cluster recover", "--yes", Permission, 3),

@@ -4,6 +4,7 @@ mod cluster;
 mod fixture;
 mod jwt;
 mod node;
+mod old_password;
 mod provider;
 mod rotation;
 pub(crate) mod routed;

@@ -1,0 +1,201 @@
+//! `ringfort cluster retire`: check, drain, wait for the stop, remove.
+//!
+//! The command stores nothing. Each step does nothing if it is done already, so a second run continues an interrupted one.
+
+use std::time::Instant;
+
+use ringfort_client::{Client, Endpoint};
+use ringfort_status::doctor::Survey;
+use ringfort_status::{ClusterReport, NodeState, NodeView, Room};
+use ringfort_types::request::ClusterChange;
+use serde_json::json;
+
+use super::change::send;
+use super::wait::{self, Goal};
+use crate::access::Access;
+use crate::arguments::{Connection, RetireArguments};
+use crate::commands::confirm::{Decision, decide};
+use crate::commands::doctor::survey::{self, Depth};
+use crate::commands::polling::{self, Look};
+use crate::exit::{Exit, Failure};
+use crate::output::{self, Format};
+
+pub(super) async fn run(arguments: &RetireArguments) -> Result<Exit, Failure> {
+    let RetireArguments { node: id, zones, change } = arguments;
+    let (connection, format, began) =
+        (&change.connection, change.connection.output, Instant::now());
+    let time_left = || connection.given_timeout().map(|all| all.saturating_sub(began.elapsed()));
+    let client = connection.waiting_client()?;
+    let (cluster, answered_at) = connection.call(&client, async || client.report().await).await?;
+    let client = with_other_nodes(connection, &cluster, id.as_str(), &answered_at)?;
+    let node = member(&cluster, id.as_str());
+    let (drain, remove) =
+        (ClusterChange::Drain { node: id.clone() }, ClusterChange::Remove { node: id.clone() });
+
+    // The dry run of a drain checks the zones and the number of nodes, also for a node that is down.
+    let is_running = node.is_some_and(|node| !node.state.is_lost());
+    let checks = [node.map(|_| &drain), (!is_running).then_some(&remove)];
+    for check in checks.into_iter().flatten() {
+        send(&client, change, check, zones.options(true)).await?;
+    }
+    let survey = survey::take(connection, Depth::Figures).await?;
+    let edits = edits(&survey, id.as_str(), node);
+    if let Some(node) = node {
+        // A drain that has begun reports a lack of space by itself.
+        if node.state != NodeState::Draining {
+            check_space(&cluster, &survey, id.as_str())?;
+        }
+        let what = match (is_running, node.replicas) {
+            (true, _) => {
+                format!("drain node {id}, and remove it permanently once you have stopped it")
+            }
+            (false, 0) => {
+                format!("permanently remove node {id}, which is stopped and holds no data")
+            }
+            (false, _) => format!(
+                "permanently remove node {id}, which is down, and copy its data from other nodes"
+            ),
+        };
+        if let Decision::Stop(exit) = decide(&what, change)? {
+            return Ok(exit);
+        }
+    }
+    if is_running {
+        send(&client, change, &drain, zones.options(false)).await?;
+        wait::wait(&client, Goal::Drain(id), time_left(), format).await?;
+        let look = async || {
+            let now: ClusterReport = client.report().await?.0;
+            Ok(match member(&now, id.as_str()) {
+                _ if now.cluster_id != cluster.cluster_id => {
+                    Look::Waiting("only a node of another cluster answers".into())
+                }
+                Some(node) if !node.state.is_lost() => Look::Waiting(format!(
+                    "node {id} is drained. Take {} out of your load balancers, and stop the node",
+                    node.client
+                )),
+                _ => Look::Done(()),
+            })
+        };
+        polling::until(time_left(), format, look).await?;
+    }
+    if node.is_some() {
+        send(&client, change, &remove, zones.options(false)).await?;
+    }
+    wait::wait(&client, Goal::Remove(id), time_left(), format).await?;
+    match format {
+        Format::Json => output::print_answer(&json!({ "node": id.as_str(), "edits": edits })),
+        Format::Table => {
+            output::print_answer(&format!(
+                "Node {id} is retired. Now remove\n  {}",
+                edits.join("\n  ")
+            ));
+        }
+    }
+    Ok(Exit::Done)
+}
+
+fn member<'a>(cluster: &'a ClusterReport, id: &str) -> Option<&'a NodeView> {
+    cluster.nodes.iter().find(|node| node.id == id && node.state != NodeState::Left)
+}
+
+/// A client that still reaches the cluster after the stop, even if the retired node is its only endpoint.
+fn with_other_nodes(
+    connection: &Connection,
+    cluster: &ClusterReport,
+    id: &str,
+    answered_at: &Endpoint,
+) -> Result<Client, Failure> {
+    let mut access: Access = connection.access()?.clone();
+    if cluster.answered_by == id && access.endpoints.len() == 1 {
+        let others = cluster.nodes.iter().filter(|node| node.id != id && !node.state.is_absent());
+        let others = others.filter_map(|node| node.client.parse::<Endpoint>().ok());
+        access.endpoints.extend(others.map(|other| other.with_scheme_of(answered_at)));
+    }
+    connection.waiting_client_at(&access)
+}
+
+/// Refuses if the keys and values alone do not fit on the other nodes. The cluster checks each move exactly, but only when that move is due.
+fn check_space(cluster: &ClusterReport, survey: &Survey, id: &str) -> Result<(), Failure> {
+    let others = cluster.nodes.iter().filter(|node| node.id != id);
+    let others = others.filter(|node| !matches!(node.state, NodeState::Draining | NodeState::Left));
+    let mut spaces = Vec::from_iter(others.map(|node| (&node.id, space(cluster, survey, node))));
+    let mut missing = 0;
+    for shard in &cluster.shards {
+        let is_on = |node: &str| shard.replicas.iter().any(|replica| replica.node == node);
+        let receivers = spaces.iter_mut().filter(|(node, _)| is_on(id) && !is_on(node));
+        if let Some(space) = receivers.map(|(_, space)| space).max() {
+            let bytes = shard.bytes.unwrap_or(0);
+            missing += bytes.saturating_sub(*space);
+            *space = space.saturating_sub(bytes);
+        }
+    }
+    if missing == 0 {
+        return Ok(());
+    }
+    Err(Failure::not_done(format_args!(
+        "the other nodes lack at least {} of memory or disk space for the data of node {id}: add a node, enlarge them, or delete keys; nothing was changed",
+        output::human_size(missing)
+    )))
+}
+
+/// The most bytes that a node can receive. A figure that is unknown refuses nothing here, and is left to the check of each move.
+fn space(cluster: &ClusterReport, survey: &Survey, node: &NodeView) -> u64 {
+    let report = survey.reports.iter().find(|report| report.node == node.id);
+    let Some(report) = report.filter(|_| node.evicts != Some(true)) else { return u64::MAX };
+    let free = |room: Option<Room>| {
+        room.map_or(u64::MAX, |room| room.free_bytes.saturating_sub(room.reserve_bytes))
+    };
+    let is_in_memory = cluster.engines.get(&node.id).is_some_and(|engine| engine == "memory");
+    // A replica is rewritten while its old files exist.
+    (free(report.resources.disk) / 2).min(free(report.resources.memory.filter(|_| is_in_memory)))
+}
+
+/// What still names the node. Its addresses are unknown if an earlier run has removed it.
+fn edits(survey: &Survey, id: &str, node: Option<&NodeView>) -> Vec<String> {
+    let (peer, client) = node.map_or(("its peer address", "its client address"), |node| {
+        (node.peer.as_str(), node.client.as_str())
+    });
+    let others = survey.reports.iter().filter(|report| report.role == "node" && report.node != id);
+    let with_seed = others.filter(|report| {
+        let seeds = report.settings.get("cluster.seeds").and_then(|seeds| seeds.as_array());
+        seeds.is_some_and(|seeds| seeds.iter().any(|seed| seed == peer))
+    });
+    let with_seed = Vec::from_iter(with_seed.map(|report| report.node.clone()));
+    let seeds = match &with_seed[..] {
+        [] => "from any cluster.seeds or DNS record that names it".to_owned(),
+        nodes => format!(
+            "from cluster.seeds of {}, and from any other list of seeds",
+            output::list(nodes)
+        ),
+    };
+    vec![
+        format!("{peer} {seeds}"),
+        format!(
+            "{client} from load balancers, router.nodes, profiles, and the endpoints of clients"
+        ),
+    ]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Node b has two shards of 100 bytes. Only node c can receive them, although node a is empty.
+    fn fits(engine: &str, memory: u64, disk: u64) -> bool {
+        let shard = json!({"bytes": 100, "replicas": [{"node": "a"}, {"node": "b"}]});
+        let nodes = ["a", "b", "c"].map(|id| json!({"id": id, "state": "active"}));
+        let cluster = json!({"nodes": nodes, "shards": [shard, shard], "engines": {"c": engine}});
+        let room = |free: u64| json!({"free_bytes": free + 7, "reserve_bytes": 7});
+        let report =
+            json!({"node": "c", "resources": {"memory": room(memory), "disk": room(disk)}});
+        let reports = vec![serde_json::from_value(report).unwrap()];
+        let survey = Survey { reports, ..Survey::default() };
+        check_space(&serde_json::from_value(cluster).unwrap(), &survey, "b").is_ok()
+    }
+
+    #[test]
+    fn the_data_has_to_fit_on_nodes_that_lack_its_shards() {
+        assert!(fits("memory", 200, 400) && fits("lsm", 0, 400));
+        assert!(!fits("memory", 199, 400) && !fits("lsm", 1000, 399));
+    }
+}

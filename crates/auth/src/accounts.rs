@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use prost::Message;
 
-use crate::old_password::OldPassword;
 use crate::password::PasswordHash;
 use crate::rights::{Grant, Rights, Verb};
 use crate::token::unix_seconds;
@@ -61,6 +60,40 @@ pub struct User {
     /// The previous password. It may have expired, so read it through [`User::old_password`].
     #[prost(message, optional, tag = "4")]
     pub(crate) old: Option<OldPassword>,
+}
+
+/// The previous password of a user.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct OldPassword {
+    #[prost(message, required, tag = "1")]
+    pub(crate) hash: PasswordHash,
+    /// The number that the password had while it was the present one.
+    #[prost(uint64, tag = "2")]
+    pub serial: u64,
+    /// When the password ends, in Unix seconds.
+    #[prost(uint64, tag = "3")]
+    pub expires: u64,
+}
+
+impl OldPassword {
+    /// Whether a user of another cluster accepts this password for at least as long.
+    fn ends_with(&self, other: &User) -> bool {
+        other.old.as_ref().is_some_and(|old| old.hash == self.hash && old.expires >= self.expires)
+    }
+}
+
+impl User {
+    /// The previous password, if it is still valid at a time in Unix seconds.
+    #[must_use]
+    pub fn old_password(&self, now: u64) -> Option<&OldPassword> {
+        self.old.as_ref().filter(|old| old.expires > now)
+    }
+
+    /// Whether this is the number of a password that is valid now.
+    pub(crate) fn accepts(&self, serial: u64) -> bool {
+        self.serial == serial
+            || self.old_password(unix_seconds()).is_some_and(|old| old.serial == serial)
+    }
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]

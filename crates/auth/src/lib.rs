@@ -37,13 +37,12 @@ mod snapshot;
 mod throttle;
 mod token;
 
-pub use accounts::{Accounts, PublicKey, ROOT, Role, User};
+pub use accounts::{Accounts, OldPassword, PublicKey, ROOT, Role, User};
 pub use authenticator::{Authenticator, Connection, Trust};
 pub use caller::{Caller, CredentialKind, Via};
 pub use change::{Change, Receipt};
 pub use forwarded::{FORWARDED_ANONYMOUS, forwarded_scope};
 pub use jwks::JwksSource;
-pub use old_password::OldPassword;
 pub use password::{Password, PasswordHash};
 pub use peer::{Peer, PeerCertificate};
 pub use provider::{Provider, ProviderOptions, ProviderStatus};

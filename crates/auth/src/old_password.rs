@@ -10,46 +10,14 @@ use std::time::Duration;
 
 use ringfort_request::{Code, Refusal};
 
-use crate::accounts::{Accounts, User};
+use crate::accounts::{Accounts, OldPassword, User};
 use crate::password::PasswordHash;
 use crate::token::unix_seconds;
 
 /// The longest time for which an old password can be kept by one change.
 const KEEP_DAYS_MAX: u64 = 30;
 
-/// The previous password of a user.
-#[derive(Clone, PartialEq, Eq, prost::Message)]
-pub struct OldPassword {
-    #[prost(message, required, tag = "1")]
-    pub(crate) hash: PasswordHash,
-    /// The number that the password had while it was the present one.
-    #[prost(uint64, tag = "2")]
-    pub serial: u64,
-    /// When the password ends, in Unix seconds.
-    #[prost(uint64, tag = "3")]
-    pub expires: u64,
-}
-
-impl OldPassword {
-    /// Whether a user of another cluster accepts this password for at least as long.
-    pub(crate) fn ends_with(&self, other: &User) -> bool {
-        other.old.as_ref().is_some_and(|old| old.hash == self.hash && old.expires >= self.expires)
-    }
-}
-
 impl User {
-    /// The previous password, if it is still valid at a time in Unix seconds.
-    #[must_use]
-    pub fn old_password(&self, now: u64) -> Option<&OldPassword> {
-        self.old.as_ref().filter(|old| old.expires > now)
-    }
-
-    /// Whether this is the number of a password that is valid now.
-    pub(crate) fn accepts(&self, serial: u64) -> bool {
-        self.serial == serial
-            || self.old_password(unix_seconds()).is_some_and(|old| old.serial == serial)
-    }
-
     /// Sets both passwords. A password that is valid already keeps its number, and another password gets the number after `last`.
     pub(crate) fn set_passwords(
         &mut self,

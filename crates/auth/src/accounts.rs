@@ -7,7 +7,6 @@ use prost::Message;
 
 use crate::password::PasswordHash;
 use crate::rights::{Grant, Rights, Verb};
-use crate::token::unix_seconds;
 
 /// The name of the first user, and of the role that allows everything.
 pub const ROOT: &str = "root";
@@ -88,12 +87,6 @@ impl User {
     pub fn old_password(&self, now: u64) -> Option<&OldPassword> {
         self.old.as_ref().filter(|old| old.expires > now)
     }
-
-    /// Whether this is the number of a password that is valid now.
-    pub(crate) fn accepts(&self, serial: u64) -> bool {
-        self.serial == serial
-            || self.old_password(unix_seconds()).is_some_and(|old| old.serial == serial)
-    }
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -148,13 +141,13 @@ impl Accounts {
         Some(Role { grants })
     }
 
-    /// Whether these accounts of a mirror allow nothing that the accounts of its primary have revoked.
+    /// Whether these accounts of a mirror allow nothing that the accounts of its primary have revoked. `now` is in Unix seconds.
     #[must_use]
-    pub fn has_revocations_of(&self, primary: &Self) -> bool {
+    pub fn has_revocations_of(&self, primary: &Self, now: u64) -> bool {
         let is_current = |(name, user): (&String, &User)| match primary.users.get(name) {
             Some(theirs) => {
                 (&user.password, &user.roles) == (&theirs.password, &theirs.roles)
-                    && user.old_password(unix_seconds()).is_none_or(|old| old.ends_with(theirs))
+                    && user.old_password(now).is_none_or(|old| old.ends_with(theirs))
             }
             // A mirror keeps its own `root` while the primary has none.
             None => name == ROOT,

@@ -442,10 +442,10 @@ mod tests {
             let with = after(&Accounts::default(), &add);
             let without = after(&with, &Change::DeleteUser(name.into()));
             let mirror = copy(&Accounts::default(), &with);
-            assert!(mirror.admits(name) && !mirror.has_revocations_of(&without));
+            assert!(mirror.admits(name) && !mirror.has_revocations_of(&without, 0));
 
             let mirror = copy(&after(&mirror, &Change::ShutOut(name.into())), &with);
-            assert!(!mirror.admits(name) && mirror.has_revocations_of(&without));
+            assert!(!mirror.admits(name) && mirror.has_revocations_of(&without, 0));
             assert!(copy(&copy(&mirror, &without), &with).admits(name));
         }
     }

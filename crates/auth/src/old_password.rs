@@ -18,6 +18,12 @@ use crate::token::unix_seconds;
 const KEEP_DAYS_MAX: u64 = 30;
 
 impl User {
+    /// Whether this is the number of a password that is valid now.
+    pub(crate) fn accepts(&self, serial: u64) -> bool {
+        self.serial == serial
+            || self.old_password(unix_seconds()).is_some_and(|old| old.serial == serial)
+    }
+
     /// Sets both passwords. A password that is valid already keeps its number, and another password gets the number after `last`.
     pub(crate) fn set_passwords(
         &mut self,
@@ -224,8 +230,8 @@ mod tests {
         let mirror = copy(&first, &during);
         assert_eq!([serials(&first, now), serials(&mirror, now)], [(11, None), (12, Some(11))]);
         assert_eq!(copy(&mirror, &during), mirror);
-        assert!(mirror.has_revocations_of(&during) && !mirror.has_revocations_of(&ended));
-        assert!(!mirror.has_revocations_of(&changed(&during, keep(None, MINUTE))));
+        assert!(mirror.has_revocations_of(&during, now) && !mirror.has_revocations_of(&ended, now));
+        assert!(!mirror.has_revocations_of(&changed(&during, keep(None, MINUTE)), now));
         assert_eq!(serials(&copy(&mirror, &ended), now), (12, None));
     }
 

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use ringfort_auth::{Accounts, Caller, Change, Receipt};
+use ringfort_auth::{Accounts, Caller, Change, Receipt, unix_seconds};
 use ringfort_listener::clock;
 use ringfort_mirror::Status;
 use ringfort_request::{Code, Context, Refusal};
@@ -108,7 +108,7 @@ async fn mirror_confirms(shell: &impl MirrorHandles, context: &Context, urls: &[
         asks.tick().await;
         let theirs = other_accounts(shell, deadline, urls).await;
         let own = shell.accounts().authenticator.accounts();
-        if theirs.is_some_and(|theirs| theirs.has_revocations_of(&own)) {
+        if theirs.is_some_and(|theirs| theirs.has_revocations_of(&own, unix_seconds())) {
             return true;
         }
     }

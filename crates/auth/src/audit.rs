@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use ringfort_request::{Code, Refusal};
 use ringfort_types::Outcome;
 
-use crate::token::unix_seconds;
+use crate::clock::unix_seconds;
 
 /// More refusals of one kind in a second are only counted, so that they cannot push changes out of the log.
 const LINES_PER_SECOND: u32 = 50;

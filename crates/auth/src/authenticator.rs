@@ -19,6 +19,7 @@ use tokio::sync::Notify;
 use crate::accounts::{Accounts, ROOT};
 use crate::caller::{Caller, CredentialKind};
 use crate::change::is_name;
+use crate::clock::unix_seconds;
 use crate::credentials::{Credentials, unauthenticated};
 use crate::forwarded::FORWARDED_ANONYMOUS;
 use crate::old_password::Uses;
@@ -27,7 +28,7 @@ use crate::peer::Peer;
 use crate::provider::{Provider, ProviderStatus};
 use crate::snapshot::{Snapshot, has_expired};
 use crate::throttle;
-use crate::token::{self, unix_seconds};
+use crate::token;
 
 /// The most verified tokens that are remembered.
 const TOKENS_MAX: usize = 1024;

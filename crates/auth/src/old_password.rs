@@ -11,8 +11,8 @@ use std::time::Duration;
 use ringfort_request::{Code, Refusal};
 
 use crate::accounts::{Accounts, OldPassword, User};
+use crate::clock::unix_seconds;
 use crate::password::PasswordHash;
-use crate::token::unix_seconds;
 
 /// The longest time for which an old password can be kept by one change.
 const KEEP_DAYS_MAX: u64 = 30;

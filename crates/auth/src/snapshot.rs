@@ -7,9 +7,9 @@ use ringfort_request::{Principal, Refusal};
 use crate::accounts::{Accounts, EXTERNAL};
 use crate::caller::{Caller, CredentialKind, Via};
 use crate::claims::Subject;
+use crate::clock::unix_seconds;
 use crate::credentials::unauthenticated;
 use crate::forwarded::{self, Proof};
-use crate::token::unix_seconds;
 
 /// The accounts at one time.
 pub(crate) struct Snapshot {

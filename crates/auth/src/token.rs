@@ -3,7 +3,7 @@
 //! The private key exists only in the memory of its process. The public key is in the accounts, so every node verifies the token, also
 //! after the process has ended.
 
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair};
 use bytes::Bytes;
@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::accounts::{Accounts, PublicKey};
 use crate::caller::Caller;
+use crate::clock::unix_seconds;
 use crate::credentials::unauthenticated;
 
 /// The `typ` that tells these tokens from those of an identity provider (RFC 8725, section 3.11).
@@ -120,12 +121,6 @@ pub(crate) fn refused(error: &Error) -> Refusal {
         _ => "is not a signed JWT, or its algorithm is not supported".to_owned(),
     };
     unauthenticated(format!("the token {why}"))
-}
-
-/// The time of the wall clock.
-#[must_use]
-pub fn unix_seconds() -> u64 {
-    SystemTime::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_secs())
 }
 
 fn not_signed(error: impl std::fmt::Display) -> Refusal {

@@ -54,7 +54,7 @@ async fn wait(connection: &Connection) -> Result<Exit, Failure> {
     let is_tolerant = cluster.replication_factor >= 3 && cluster.nodes.len() >= 3;
     match format {
         Format::Json => {
-            output::print_json(&json!({ "ready": true, "survives_stop": is_tolerant }))?
+            output::print_json(&json!({ "ready": true, "survives_stop": is_tolerant }))?;
         }
         Format::Table if is_tolerant => output::print_line("ready: you can stop the next node")?,
         Format::Table => output::print_line(

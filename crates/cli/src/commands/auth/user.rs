@@ -71,7 +71,7 @@ pub(super) async fn set(name: &str, arguments: &UserSetArguments) -> Result<Exit
         match existing(name, connection).await {
             Ok(now) => user = now,
             Err(failure) => {
-                failure.about("the old password is kept, but its use is unknown").report()
+                failure.about("the old password is kept, but its use is unknown").report();
             }
         }
     }

@@ -56,6 +56,37 @@ pub struct User {
     /// The names of the roles.
     #[prost(string, repeated, tag = "3")]
     pub roles: Vec<String>,
+    /// The previous password. It may have expired, so read it through [`User::old_password`].
+    #[prost(message, optional, tag = "4")]
+    pub(crate) old: Option<OldPassword>,
+}
+
+/// The previous password of a user.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct OldPassword {
+    #[prost(message, required, tag = "1")]
+    pub(crate) hash: PasswordHash,
+    /// The number that the password had while it was the present one.
+    #[prost(uint64, tag = "2")]
+    pub serial: u64,
+    /// When the password ends, in Unix seconds.
+    #[prost(uint64, tag = "3")]
+    pub expires: u64,
+}
+
+impl OldPassword {
+    /// Whether a user of another cluster accepts this password for at least as long.
+    fn ends_with(&self, other: &User) -> bool {
+        other.old.as_ref().is_some_and(|old| old.hash == self.hash && old.expires >= self.expires)
+    }
+}
+
+impl User {
+    /// The previous password, if it is still valid at a time in Unix seconds.
+    #[must_use]
+    pub fn old_password(&self, now: u64) -> Option<&OldPassword> {
+        self.old.as_ref().filter(|old| old.expires > now)
+    }
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -110,11 +141,14 @@ impl Accounts {
         Some(Role { grants })
     }
 
-    /// Whether these accounts of a mirror allow nothing that the accounts of its primary have revoked.
+    /// Whether these accounts of a mirror allow nothing that the accounts of its primary have revoked. `now` is in Unix seconds.
     #[must_use]
-    pub fn has_revocations_of(&self, primary: &Self) -> bool {
+    pub fn has_revocations_of(&self, primary: &Self, now: u64) -> bool {
         let is_current = |(name, user): (&String, &User)| match primary.users.get(name) {
-            Some(theirs) => (&user.password, &user.roles) == (&theirs.password, &theirs.roles),
+            Some(theirs) => {
+                (&user.password, &user.roles) == (&theirs.password, &theirs.roles)
+                    && user.old_password(now).is_none_or(|old| old.ends_with(theirs))
+            }
             // A mirror keeps its own `root` while the primary has none.
             None => name == ROOT,
         };

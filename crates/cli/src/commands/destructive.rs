@@ -24,6 +24,7 @@ pub(super) fn connection(command: &Command) -> Option<&Connection> {
         ) => it.connection(),
         Command::Quota(QuotaCommand::Set(it)) if it.evict => &it.connection,
         Command::Cluster(ClusterCommand::Drain(it)) => &it.change.connection,
+        Command::Cluster(ClusterCommand::Retire(it)) => &it.change.connection,
         Command::Cluster(ClusterCommand::Remove(it)) => &it.change.connection,
         Command::Cluster(ClusterCommand::Upgrade(UpgradeCommand::Finish(it))) => &it.connection,
         Command::Mirror(it) if !matches!(it, MirrorCommand::Status(_)) => it.connection(),
@@ -42,7 +43,7 @@ fn of_auth(command: &AuthCommand) -> Option<&Connection> {
         AuthCommand::Disable(change) | AuthCommand::Key(KeyCommand::Remove { change, .. }) => {
             &change.connection
         }
-        AuthCommand::User(UserCommand::Set(it)) => &it.rest.connection,
+        AuthCommand::User(UserCommand::Set(it)) => &it.rest.user.connection,
         AuthCommand::Role(RoleCommand::Set(it)) => &it.rest.role.connection,
         AuthCommand::User(UserCommand::Remove(it)) | AuthCommand::Role(RoleCommand::Remove(it)) => {
             &it.rest.connection

@@ -7,6 +7,7 @@ use ringfort_backup::now_ms;
 use ringfort_backup::schedule::Reporter;
 use ringfort_listener::clock;
 use ringfort_node::KeyRequest;
+use ringfort_request::redis::Events;
 use ringfort_request::{
     BackupCall, BackupReport, BackupStep, Cause, ClockReadings, Code, Context, Controls,
     Description, NodeCapacity, Origin, QuotaUsage, Refusal, Response, RestoreStep, ShardRequest,
@@ -19,6 +20,7 @@ use crate::services::accounts::changes::{confirmed_accounts, local_accounts};
 use crate::services::handles::{BackupHandles, Catalog, HasMirror, NodeView, Shards};
 use crate::services::mirror::state::refusal_of;
 use crate::services::quotas;
+use crate::services::redis::events;
 
 pub(crate) async fn answer(
     shell: &impl BackupHandles,
@@ -64,10 +66,12 @@ pub(super) async fn answer_for(
         BackupStep::GetLocalControls(_) => {
             controls(shell, local_accounts(shell).await?.1).await?.encode_to_vec()
         }
-        // The caller executes these steps after the checks above.
-        BackupStep::PutControls(_) | BackupStep::Promotion(_) | BackupStep::MirrorProgress(_) => {
-            Vec::new()
+        // The caller restores the other controls.
+        BackupStep::PutControls(controls) => {
+            events::restore(shell, context, &controls.settings).await.map(|()| Vec::new())?
         }
+        // The caller executes these steps after the checks above.
+        BackupStep::Promotion(_) | BackupStep::MirrorProgress(_) => Vec::new(),
         // The change of the catalog may only time out, and would delay the backup that saves the data.
         BackupStep::Report(_) if shell.has_lost_files() => {
             return Err(Refusal::not_applied(Code::Unavailable, "the node has lost files"));
@@ -192,8 +196,12 @@ async fn describe(
 async fn controls(shell: &impl Catalog, mut accounts: Accounts) -> Result<Controls, Refusal> {
     // The tokens of one cluster must not open another.
     accounts.keys.clear();
-    let settings =
-        serde_json::json!(ringfort_node::report::settings(&shell.map())).to_string().into();
+    let mut settings = serde_json::json!(ringfort_node::report::settings(&shell.map()));
+    let letters = Events(shell.map().settings().keyspace_events).to_string();
+    if !letters.is_empty() {
+        settings[events::MEMBER] = letters.into();
+    }
+    let settings = settings.to_string().into();
     let mut quotas = quotas::changes::local(shell).await?.list.clone();
     quotas.retain(|quota| !quota.is_removing);
     Ok(Controls { accounts: accounts.to_bytes(), settings, quotas })

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use ringfort_auth::Caller;
-use ringfort_auth::audit::Actor;
 use ringfort_listener::{clock, random};
 use ringfort_node::KeyRequest;
 use ringfort_redis::command::{self, Command, Runner};
@@ -21,9 +20,9 @@ use ringfort_request::redis::{
 use ringfort_request::{Cause, Code, Context, Refusal, ShardRequest, Stages};
 use ringfort_types::{FeatureLevel, Outcome};
 
-use super::activity;
 use super::login::grants_of;
-use crate::services::handles::{HasRedis, Shards};
+use super::{activity, events};
+use crate::services::handles::{Catalog, HasRedis, Shards};
 
 /// The time for the request that makes a shard forget a large answer.
 const RELEASE_TIME: Duration = Duration::from_secs(5);
@@ -42,12 +41,15 @@ impl HttpBlocks {
     /// Returns the reply to the block, in RESP2. `stages` gets the stages of the last attempt.
     pub(crate) async fn run(
         &self,
-        shell: &Rc<impl HasRedis + Shards>,
+        shell: &Rc<impl HasRedis + Shards + Catalog>,
         stages: &Cell<Stages>,
         (context, caller): (&Context, &Caller),
         database: u32,
         commands: &[u8],
     ) -> Result<Bytes, Refusal> {
+        if let Some(arguments) = config_arguments(commands) {
+            return events::answer(&**shell, (context, caller), &arguments).await;
+        }
         let limits = shell.info().limits;
         let mut work = 0;
         let (programs, writes) = parse(commands, limits.request_bytes_max, |words| {
@@ -78,11 +80,9 @@ impl HttpBlocks {
             stages.set(of_attempt);
             expected.answer(result)
         };
-        let actor =
-            || Actor { user: context.principal.as_str().to_owned(), address: None, router: None };
         let result = until_finished(attempt, context, writes).await.inspect(|answer| {
             activity::record(&**shell, &request, answer, || {
-                (actor(), ["0.0.0.0:0".into(), "http".into()])
+                (events::actor(context), ["0.0.0.0:0".into(), "http".into()])
             });
         });
         if let Some(session) = session {
@@ -111,6 +111,18 @@ impl HttpBlocks {
             none => none.insert(Sessions::new(random::u64().map_err(failed)?)),
         }))
     }
+}
+
+/// The arguments of `CONFIG`, if a short body has only that command.
+fn config_arguments(body: &[u8]) -> Option<Vec<Bytes>> {
+    const BODY_BYTES_MAX: usize = 256;
+    let body = Some(body).filter(|body| body.len() <= BODY_BYTES_MAX)?;
+    let (mut parser, mut input) = (Parser::default(), BytesMut::from(body));
+    input.extend_from_slice(b"\n");
+    let words = parser.next(&mut input, 4 * BODY_BYTES_MAX).ok()??;
+    let (_, arguments) = words.split_first().filter(|it| it.0.eq_ignore_ascii_case(b"config"))?;
+    let arguments = arguments.to_vec();
+    input.trim_ascii().is_empty().then_some(arguments)
 }
 
 /// Returns the commands of a body as one block, and whether any of them writes. `receivers` counts the subscribers that a command reaches.

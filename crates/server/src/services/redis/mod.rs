@@ -14,6 +14,7 @@
 //! | `state`, `clients` | what all workers share, and the open connections of one worker |
 //! | `sentinels`, `sentinel_addresses` | the Redis addresses of the other nodes |
 //! | `master`, `turns`, `denied_events` | what `SENTINEL`, `CLIENT` and `CONFIG` keep for the whole node |
+//! | `events` | the setting `notify-keyspace-events` |
 //! | `http` | the commands of `POST /v1/redis` |
 //! | `commands` | the commands that a node answers by itself |
 
@@ -22,6 +23,7 @@ mod census;
 pub(crate) mod clients;
 pub(crate) mod commands;
 mod denied_events;
+pub(crate) mod events;
 pub(crate) mod http;
 mod keyspace;
 mod leader;

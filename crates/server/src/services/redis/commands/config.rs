@@ -4,8 +4,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ringfort_auth::Verb;
-use ringfort_auth::audit::Attempt;
-use ringfort_cluster::control::{Command, CommandRequest, SettingsChange};
 use ringfort_node::Wait;
 use ringfort_redis::connection::error_of;
 use ringfort_redis::{Error, Reply, Result, SLOW_WORK, glob};
@@ -15,13 +13,12 @@ use ringfort_request::redis::keys::{self, DATABASES};
 
 use super::arguments::{forbidden, lower, unsupported};
 use super::other_nodes;
-use crate::services::cluster::changes::execute_visibly;
 use crate::services::handles::{Catalog, HasRedis, Members, NodeView, Workers};
 use crate::services::redis::clients::Client;
+use crate::services::redis::events::{self, EVENTS};
 use crate::services::redis::leader::context;
 use crate::services::redis::slow_log;
 
-const EVENTS: &str = "notify-keyspace-events";
 /// Longer patterns, or more of them, name no setting that a client could want.
 const PATTERN_BYTES_MAX: usize = 128;
 const PATTERNS_MAX: usize = 128;
@@ -84,11 +81,8 @@ async fn set_events(
         }
         return Err(forbidden(client.description.borrow().user(), "config|set"));
     }
-    let change = SettingsChange { keyspace_events: Some(events.0), ..SettingsChange::default() };
-    let request = CommandRequest::from(Command::Set(change));
-    let attempt =
-        Attempt::begin(client.login.actor(), format!("Redis CONFIG SET {EVENTS} {events}"));
-    attempt.end(execute_visibly(shell, &context, request).await).map(|_| Reply::OK).map_err(failed)
+    let changed = events::set(shell, &context, client.login.actor(), events).await;
+    changed.map(|()| Reply::OK).map_err(failed)
 }
 
 fn get(shell: &(impl HasRedis + Workers), database: u32, patterns: &[Bytes]) -> Reply {

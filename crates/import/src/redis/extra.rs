@@ -7,7 +7,7 @@ use super::server::{Pair, is_match};
 /// A copy can expire this much later than its original.
 const EXPIRING_MS: i64 = 2000;
 
-/// What becomes of the extra keys of one database.
+/// What becomes of the extra keys of one database, and which of its keys may be missing.
 #[derive(Default)]
 pub(super) struct Policy {
     pub(super) deletes: bool,
@@ -19,9 +19,16 @@ pub(super) struct Policy {
     pub(super) imported: Option<Vec<String>>,
     /// For an export: the keys that imports could not copy. They are neither deleted nor stale.
     pub(super) left_out: Vec<LeftOut>,
+    /// For an import: the prefixes of the names that are in a cache of Ringfort.
+    pub(super) caches: Vec<Word>,
 }
 
 impl Policy {
+    /// Whether Ringfort may evict the key at any time.
+    pub(super) fn is_cached(&self, name: &[u8]) -> bool {
+        self.caches.iter().any(|prefix| name.starts_with(prefix))
+    }
+
     fn is_protected(&self, name: &[u8]) -> bool {
         let matches = |patterns: &[String]| patterns.iter().any(|it| is_match(it, name));
         matches(&self.protected) || !self.imported.as_deref().is_none_or(matches)

@@ -54,7 +54,7 @@ async fn copy_all(transfer: &Transfer, own: &mut Libraries) -> Result<(), Stop> 
 }
 
 /// A server that is too old for functions has no libraries. A refusal is an error, unless the server is known to have none.
-async fn list(database: Database<'_>) -> Result<Libraries, Stop> {
+pub(super) async fn list(database: Database<'_>) -> Result<Libraries, Stop> {
     let reply = match database.read(&[command("FUNCTION", ("LIST", "WITHCODE"))]).await {
         Err(Stop::Fatal(Error::Call(error))) if error.code() == Some(Code::InvalidArgument) => {
             return Ok(Libraries::new());

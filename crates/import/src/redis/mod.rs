@@ -16,6 +16,7 @@
 //! - **Memory does not grow with the data**, only with the largest elements, the pending entries of one stream, and
 //!   the number of keys that the report names.
 
+mod check;
 mod compare;
 mod copy;
 mod deadlines;
@@ -26,6 +27,7 @@ mod libraries;
 mod read;
 mod record;
 mod report;
+mod restore;
 mod server;
 mod stored;
 mod stream;
@@ -33,10 +35,12 @@ mod transfer;
 mod walk;
 mod writer;
 
+pub use check::{Check, Finding, Severity, check};
 pub use extra::Extra;
 pub use follow::{Supervisor, follow};
 pub use report::{Direction, Problems, Report};
-pub use server::{Address, Credentials};
+pub use restore::Restorer;
+pub use server::{Address, Credentials, is_match};
 pub use stored::Stored;
 pub use transfer::{Options, Transfer, existing};
 pub use walk::transfer_once;

@@ -169,7 +169,7 @@ fn typed(name: &Word, reply: Value) -> Result<Key, Stop> {
     let word: String = parse(Some(reply))?;
     match Kind::ALL.into_iter().find(|kind| kind.name() == word) {
         None if word == "none" => Err(Stop::Gone),
-        None => Err(unsupported(&format!("it has the type {word} of a module"))),
+        None => Err(unsupported(&format!("it has the type {word}"))),
         Some(_) if name.len() > NAME_BYTES_MAX => {
             Err(Stop::Problem(format!("its name is longer than {NAME_BYTES_MAX} bytes")))
         }

@@ -25,6 +25,8 @@ pub(super) enum Done {
     /// The target had a key of that name.
     Kept,
     Equal,
+    /// A cache of Ringfort has evicted the copy.
+    Evicted,
 }
 
 /// A reason for each key, by its database in the source and its name.
@@ -36,6 +38,7 @@ pub struct Report {
     pub copied: u64,
     pub kept: u64,
     pub equal: u64,
+    pub evicted: u64,
     pub extra: Extra,
     pub not_copied: Problems,
     pub different: Problems,
@@ -53,6 +56,7 @@ impl Report {
             Done::Copied => &mut self.copied,
             Done::Kept => &mut self.kept,
             Done::Equal => &mut self.equal,
+            Done::Evicted => &mut self.evicted,
         } += keys as u64;
     }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use ringfort_request::redis::keys::{self, DATABASES};
 
 use super::extra::Policy;
-use super::key::{Stop, command};
+use super::key::{Stop, Word, command};
 use super::record::{LeftOut, Origin, Record};
 use super::report::{Direction, Report};
 use super::server::{Address, Credentials, Database, Pair, Remote, Server, field, temporary_name};
@@ -57,9 +57,7 @@ impl Transfer {
         let Options { direction, only, follows, .. } = options;
         let database = |number| Database { server: Server::Cluster(&cluster), number };
         if direction == Direction::Import {
-            // This changes nothing, but fails if the cluster or the user's permissions allow no import.
-            let first = database(only.map_or(0, |it| it.1));
-            first.run(|| vec![command("GETDEL", temporary_name())]).await?;
+            database(only.map_or(0, |it| it.1)).check_writable().await?;
         } else {
             for number in only.map_or(0..DATABASES, |it| it.0..it.0 + 1) {
                 // `SCAN` silently omits the keys that the user may not read. This fails without a grant on the whole database.
@@ -165,7 +163,7 @@ impl Transfer {
             return Ok(policy);
         }
         let (origin, number) = (self.origin(source.number), target.number);
-        self.warn_of_caches(number).await?;
+        policy.caches = self.caches(number).await?;
         let is_alone = self.options.is_only_source || target.is_empty().await?;
         if let Some(old) = Record::load(&self.cluster, number).await? {
             let mut new = if is_alone { Record::default() } else { old.clone() };
@@ -226,16 +224,18 @@ impl Transfer {
         Ok(field(&info, "evicted_keys").and_then(|count| count.parse().ok()))
     }
 
-    async fn warn_of_caches(&self, database: u32) -> Result<(), Error> {
+    /// Warns of each cache in a database, and returns the prefixes of the names that the caches cover.
+    async fn caches(&self, database: u32) -> Result<Vec<Word>, Error> {
         let (caches, _) = self.cluster.call(cluster::caches).await?;
-        let database = keys::key(database, b"");
+        let (database, mut prefixes) = (keys::key(database, b""), Vec::new());
         for cache in caches {
             let prefix = cache.prefix.as_bytes();
             if prefix.starts_with(&database) || database.starts_with(prefix) {
                 self.host().warn_of_cache(&cache);
+                prefixes.push(prefix.get(database.len()..).unwrap_or_default().into());
             }
         }
-        Ok(())
+        Ok(prefixes)
     }
 
     /// The source and the target.

@@ -10,7 +10,7 @@ use super::read::Pieces;
 use super::report::{Done, Report};
 use super::server::Pair;
 use super::transfer::Transfer;
-use super::{compare, copy, libraries, read};
+use super::{check, compare, copy, libraries, read};
 use crate::error::Error;
 use crate::host::Host;
 
@@ -29,6 +29,7 @@ pub async fn transfer_once(transfer: &Transfer) -> Result<Report, Error> {
     for number in numbers {
         pairs.push(transfer.pair(number).await?);
     }
+    check::before_import(transfer).await?;
     libraries::copy(transfer, &mut libraries::Libraries::new()).await?;
     for pair in &pairs {
         policies.push(transfer.begin(*pair).await?);
@@ -40,8 +41,8 @@ pub async fn transfer_once(transfer: &Transfer) -> Result<Report, Error> {
     for (pass, name) in [(copy, &*format!("{verb}ing")), (Pass::Compare, "comparing")] {
         host.begin_pass(name, total);
         for (&pair, policy) in pairs.iter().zip(&policies) {
-            let walk = Walk { pass, pair, host, report: &mut report };
-            let walked = Box::pin(walk.run(transfer.pattern(), policy)).await;
+            let walk = Walk { pass, pair, policy, host, report: &mut report };
+            let walked = Box::pin(walk.run(transfer.pattern())).await;
             walked.map_err(|error| Error::Stopped {
                 verb,
                 copied: report.copied,
@@ -59,16 +60,28 @@ pub async fn transfer_once(transfer: &Transfer) -> Result<Report, Error> {
     Ok(report)
 }
 
+/// Copies all keys of a database into a target that is in use, so nothing is compared or deleted.
+pub(super) async fn copy_only(
+    pair: Pair<'_>,
+    host: &dyn Host,
+    replaces: bool,
+    report: &mut Report,
+) -> Result<(), Error> {
+    let (pass, policy) = (Pass::Copy { replaces }, &Policy::default());
+    Box::pin(Walk { pass, pair, policy, host, report }.run("*")).await
+}
+
 /// One pass over one database of the source.
 struct Walk<'a> {
     pass: Pass,
     pair: Pair<'a>,
+    policy: &'a Policy,
     host: &'a dyn Host,
     report: &'a mut Report,
 }
 
 impl Walk<'_> {
-    async fn run(mut self, pattern: &str, policy: &Policy) -> Result<(), Error> {
+    async fn run(mut self, pattern: &str) -> Result<(), Error> {
         let mut scan = self.pair.source.scan(pattern);
         while let Some(names) = scan.next().await? {
             let names = self.select(names).await?;
@@ -81,7 +94,7 @@ impl Walk<'_> {
             let mut scan = self.pair.target.scan(pattern);
             while let Some(names) = scan.next().await? {
                 let names = extra::among(self.pair, names).await?;
-                self.report.extra.settle(self.pair, policy, names).await?;
+                self.report.extra.settle(self.pair, self.policy, names).await?;
             }
         }
         Ok(())
@@ -97,8 +110,18 @@ impl Walk<'_> {
         names.retain(|name| {
             !self.report.not_copied.contains_key(&(self.pair.source.number, name.clone()))
         });
+        let evicted = self.evicted(&names).await?;
+        names.retain(|name| !evicted.contains(name));
+        self.report.count(Done::Evicted, evicted.len());
         self.host.advance((scanned - names.len()) as u64);
         Ok(names)
+    }
+
+    /// Those of the names that a comparison skips, because a cache has evicted their copies.
+    async fn evicted(&self, names: &[Word]) -> Result<BTreeSet<Word>, Stop> {
+        let cached =
+            names.iter().filter(|it| self.pass == Pass::Compare && self.policy.is_cached(it));
+        copy::absent(self.pair.target, cached.cloned().collect()).await.map(BTreeSet::from_iter)
     }
 
     /// Returns the names that remain: those of large keys, and of keys with any problem.
@@ -162,6 +185,10 @@ impl Walk<'_> {
                 Err(stop) => return Err(stop.into()),
             }
         };
+        if !self.evicted(std::slice::from_ref(&name)).await?.is_empty() {
+            self.report.count(Done::Evicted, 1);
+            return Ok(());
+        }
         let problems = match self.pass {
             Pass::Copy { .. } => &mut self.report.not_copied,
             Pass::Compare => &mut self.report.different,

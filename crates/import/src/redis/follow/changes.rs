@@ -5,12 +5,12 @@
 
 use std::collections::BTreeSet;
 
-use redis::{Cmd, Connection, RedisResult};
+use redis::{Cmd, RedisResult};
 
-use super::listener::Listener;
+use super::listener::{Listener, SILENCE_MAX};
 use crate::error::Error;
-use crate::redis::key::{Stop, Word, command, parse};
-use crate::redis::server::{Remote, Scan, field};
+use crate::redis::key::{Stop, Word, command};
+use crate::redis::server::{Connection, Remote, Scan, field};
 
 /// The lines of `INFO` that begin with these words change if the source's keys may have changed without a notification.
 const GAPS: [(&[&str], &str); 3] = [
@@ -21,6 +21,8 @@ const GAPS: [(&[&str], &str); 3] = [
     (&["cmdstat_config|resetstat:"], "the source's statistics were reset"),
     (&["cmdstat_swapdb:"], "databases of the source were swapped"),
 ];
+/// From version 7.4 on, Redis counts a flush only when it has freed the memory in the background. These lines change at once.
+const FREEING: &[&str] = &["lazyfree_pending_objects:", "lazyfreed_objects:"];
 const STREAM_COMMANDS: &[&str] = &[
     "cmdstat_xack",
     "cmdstat_xautoclaim",
@@ -57,9 +59,9 @@ impl Changes {
         if lines(&info, &["cmdstat_"]).is_empty() {
             return Ok(None);
         }
-        let (mut connection, mut events) = (source.open()?, None);
+        let (mut connection, mut events) = (source.open(SILENCE_MAX)?, None);
         if !is_accepted(source, track(&mut connection, pattern))? {
-            (connection, events) = (source.open()?, event_setting(source)?);
+            (connection, events) = (source.open(SILENCE_MAX)?, source.event_setting()?);
             let channels = match events.as_deref().filter(|flags| flags.contains('A')) {
                 Some(flags) if flags.contains('E') => "__keyevent@*",
                 Some(flags) if flags.contains('K') => "__keyspace@*",
@@ -76,21 +78,23 @@ impl Changes {
 
     /// Takes all changes that the source has made before this call.
     pub(super) fn take(&mut self, source: &Remote) -> Result<Changed, Stop> {
-        let names: BTreeSet<_> = self.listener.take().map_err(Stop::Missed)?;
+        let (names, has_flush) = self.listener.take().map_err(Stop::Missed)?;
         let old = std::mem::replace(&mut self.info, source.call(command("INFO", "all"))?);
         let differs = |prefixes: &[&str]| lines(&old, prefixes) != lines(&self.info, prefixes);
         if let Some((_, reason)) = GAPS.iter().find(|(prefixes, _)| differs(prefixes)) {
             return Err(Stop::Missed((*reason).into()));
         }
         if self.events.is_some()
-            && (differs(&["cmdstat_config|set:"]) || event_setting(source)? != self.events)
+            && (differs(&["cmdstat_config|set:"]) || source.event_setting()? != self.events)
         {
             return Err(Stop::Missed("the source's configuration has changed".into()));
         }
         Ok(Changed {
             names: Vec::from_iter(names),
             has_streams: differs(STREAM_COMMANDS),
-            has_flush: differs(&["cmdstat_flush"]),
+            has_flush: has_flush
+                || differs(&["cmdstat_flush"])
+                || self.events.is_some() && differs(FREEING),
         })
     }
 
@@ -125,18 +129,17 @@ pub(super) fn check_source(source: &Remote) -> Result<Option<String>, Error> {
 
 /// In RESP2, invalidations need a subscriber, which can be the tracking connection itself.
 fn track(connection: &mut Connection, pattern: &str) -> RedisResult<()> {
-    let id: u64 = command("CLIENT", "ID").query(connection)?;
+    let id: u64 = redis::from_redis_value(connection.call(&command("CLIENT", "ID"))?)?;
     let prefix = ringfort_redis::glob::literal_prefix(pattern.as_bytes());
-    command("CLIENT", ("TRACKING", "ON", "REDIRECT", id, "BCAST", "PREFIX", prefix))
-        .exec(connection)?;
+    connection
+        .call(&command("CLIENT", ("TRACKING", "ON", "REDIRECT", id, "BCAST", "PREFIX", prefix)))?;
     subscribe(connection, &command("SUBSCRIBE", "__redis__:invalidate"))
 }
 
 fn subscribe(connection: &mut Connection, command: &Cmd) -> RedisResult<()> {
     // The listener is of no use without the permission for `PING`.
-    redis::cmd("PING").exec(connection)?;
-    connection.send_packed_command(&command.get_packed_command())?;
-    connection.recv_response()?.extract_error().map(drop)
+    connection.call(&redis::cmd("PING"))?;
+    connection.call(command).map(drop)
 }
 
 fn is_accepted(source: &Remote, result: RedisResult<()>) -> Result<bool, Stop> {
@@ -145,12 +148,6 @@ fn is_accepted(source: &Remote, result: RedisResult<()>) -> Result<bool, Stop> {
         Err(error) if matches!(error.code(), Some("ERR" | "NOPERM")) => Ok(false),
         Err(error) => Err(source.lost(error).into()),
     }
-}
-
-/// `None`: the source forbids `CONFIG`.
-fn event_setting(source: &Remote) -> Result<Option<String>, Stop> {
-    let reply = source.run(&[command("CONFIG", ("GET", "notify-keyspace-events"))])?.pop();
-    Ok(parse::<(String, String)>(reply).ok().map(|(_, flags)| flags))
 }
 
 fn lines<'a>(info: &'a str, prefixes: &[&str]) -> BTreeSet<&'a str> {

@@ -8,6 +8,7 @@ use ringfort_status::text::counted;
 use super::changes::{Changes, check_source};
 use super::replica::Replica;
 use crate::error::Error;
+use crate::redis::check;
 use crate::redis::extra::Extra;
 use crate::redis::key::{ATTEMPTS, Stop, Word};
 use crate::redis::libraries::{self, Libraries};
@@ -76,6 +77,7 @@ pub async fn follow<S: Supervisor>(
     supervise: impl FnOnce() -> std::io::Result<S>,
 ) -> Result<Report, Error> {
     let run_id = check_source(&transfer.remote)?;
+    check::before_import(transfer).await?;
     let mut follower = Follower {
         transfer,
         supervisor: &mut supervise()?,
@@ -210,9 +212,11 @@ impl Follower<'_> {
         self.copy_changes().await?;
         for index in std::mem::take(&mut self.flushed) {
             let number = self.replicas[index].pair.source.number;
-            self.transfer.host().notice(&format!(
-                "the source's database {number} may have been flushed, so the import copies again"
-            ));
+            if self.replicas[index].count() > 0 {
+                self.transfer.host().notice(&format!(
+                    "the source's database {number} may have been flushed, so the import copies again"
+                ));
+            }
             self.replicas[index].reconsider_problems();
             self.visit(Pass::Audit, index).await?;
             self.visit(Pass::Sweep, index).await?;

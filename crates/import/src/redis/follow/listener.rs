@@ -7,14 +7,14 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-use redis::{Connection, RedisResult, Value};
+use redis::{RedisResult, Value};
 
 use crate::redis::key::Word;
-use crate::redis::server::is_match;
+use crate::redis::server::{Connection, is_match};
 
 const PING_INTERVAL: Duration = Duration::from_millis(10);
 /// A connection that is silent for this long counts as lost.
-const SILENCE_MAX: Duration = Duration::from_secs(10);
+pub(super) const SILENCE_MAX: Duration = Duration::from_secs(10);
 /// The memory for names. Each name counts [`NAME_BYTES`] more than its length.
 const BYTES_MAX: usize = 256 << 20;
 const NAME_BYTES: usize = 64;
@@ -33,6 +33,8 @@ struct Shared {
 struct Inbox {
     names: BTreeSet<Word>,
     bytes: usize,
+    /// Whether a database was flushed since the names were last taken.
+    has_flush: bool,
     /// All changes before this time have arrived.
     complete_until: Option<Instant>,
     /// Why the names are incomplete.
@@ -54,11 +56,11 @@ impl Listener {
         Ok(listener)
     }
 
-    /// Takes the names of all keys that have changed until now, or says why some may be missing.
-    pub(super) fn take(&self) -> Result<BTreeSet<Word>, String> {
+    /// Takes the names of all keys that have changed until now, and whether a flush was reported, or says why changes may be missing.
+    pub(super) fn take(&self) -> Result<(BTreeSet<Word>, bool), String> {
         let mut inbox = self.complete_inbox()?;
         inbox.bytes = 0;
-        Ok(std::mem::take(&mut inbox.names))
+        Ok((std::mem::take(&mut inbox.names), std::mem::take(&mut inbox.has_flush)))
     }
 
     /// Whether one of the keys has not changed since the names were last taken.
@@ -87,14 +89,13 @@ impl Shared {
 }
 
 fn listen(mut connection: Connection, pattern: &str, shared: &Arc<Shared>) -> RedisResult<()> {
-    connection.set_read_timeout(Some(SILENCE_MAX))?;
     let mut previous = None;
     while Arc::strong_count(shared) > 1 && shared.lock().gap.is_none() {
         let sent = Instant::now();
-        connection.send_packed_command(&redis::cmd("PING").get_packed_command())?;
+        connection.send(&redis::cmd("PING").get_packed_command())?;
         loop {
             let message: Vec<Value> =
-                redis::from_redis_value(connection.recv_response()?.extract_error()?)?;
+                redis::from_redis_value(connection.receive()?.extract_error()?)?;
             match &message[..] {
                 [Value::BulkString(kind), _] if kind == b"pong" => break,
                 message => shared.lock().handle_message(message, pattern),
@@ -122,8 +123,7 @@ impl Inbox {
                 let name = rest.and_then(|rest| rest.splitn(2, |byte| *byte == b':').nth(1));
                 self.insert(name.unwrap_or(payload), pattern);
             }
-            // A flush also shows in the statistics of commands.
-            [_, _, Value::Nil] => {}
+            [_, _, Value::Nil] => self.has_flush = true,
             _ => self.gap = Some("the source has sent an unknown notification".into()),
         }
     }
@@ -140,6 +140,14 @@ impl Inbox {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_invalidation_without_names_is_a_flush() {
+        let mut inbox = Inbox::default();
+        let word = |word: &str| Value::BulkString(word.into());
+        inbox.handle_message(&[word("message"), word("__redis__:invalidate"), Value::Nil], "a*");
+        assert!(inbox.has_flush && inbox.gap.is_none());
+    }
 
     #[test]
     fn a_name_counts_once_and_a_full_inbox_reports_a_gap() {

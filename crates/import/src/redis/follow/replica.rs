@@ -167,10 +167,12 @@ impl<'a> Replica<'a> {
         self.ledger.count(Instant::now())
     }
 
-    /// Whether Ringfort has fewer keys than the import has left there, for example after an eviction.
+    /// Whether Ringfort has fewer keys than the import has left there, for example after an eviction on a full node. A cache may lack keys.
     pub(super) async fn lacks_keys(&self, pattern: &str) -> Result<bool, Stop> {
         let (target, mut found) = (self.pair.target, 0);
-        if pattern == "*" && self.extra.remaining == 0 && self.count() <= COUNTED_KEYS_MAX {
+        if self.policy.is_cached(b"") {
+            return Ok(false);
+        } else if pattern == "*" && self.extra.remaining == 0 && self.count() <= COUNTED_KEYS_MAX {
             found = target.ask(redis::cmd("DBSIZE")).await?;
         } else {
             let mut scan = target.scan(pattern);
@@ -238,8 +240,11 @@ impl<'a> Replica<'a> {
         self.newest = writes.last().map(|it| it.0.name.clone()).or(self.newest.take());
         for (written, result) in writes.iter().zip(results) {
             let name = &written.0.name;
-            self.ledger.set(name, result.map(|_| Mark::of(written)));
+            let (old, new) = (self.ledger.get(name), Mark::of(written));
+            self.ledger.set(name, result.map(|_| new));
             match result {
+                // The source has not changed, but a cache had evicted the copy.
+                Some(_) if old.is_some_and(|old| old.is_same(new)) => {}
                 Some(_) => self.activity.handle_change(name),
                 None => alone.push(name.clone()),
             }
@@ -250,7 +255,8 @@ impl<'a> Replica<'a> {
     /// Updates streams at the same time, each through a replica that has only that key.
     async fn update_streams(&mut self, names: &[&Word]) -> Result<(), Stop> {
         let updates = names.iter().map(|&name| {
-            let mut part = Self::new(self.pair, Policy::default(), self.replaces);
+            let policy = Policy { caches: self.policy.caches.clone(), ..Policy::default() };
+            let mut part = Self::new(self.pair, policy, self.replaces);
             self.ledger.hand_over(name, &mut part.ledger);
             self.shadows.remove(name);
             async move { (Box::pin(part.update_alone(name.clone(), true)).await, part) }
@@ -398,8 +404,11 @@ impl<'a> Replica<'a> {
     /// Ends the import if the applications seem to use Ringfort already.
     fn author(&self, name: &[u8], found: Option<Mark>) -> Result<Author, Error> {
         match self.ledger.author(name, found, Instant::now()) {
+            Author::Intruder if found.is_none() && self.policy.is_cached(name) => {
+                Ok(Author::Import)
+            }
             Author::Intruder => Err(Error::Conflict(format!(
-                "another client has changed the key \"{}\" in Ringfort's database {}, or Ringfort has evicted that key. If your applications already use Ringfort, do not import again. Otherwise import again with --replace and --delete-extra",
+                "another client has changed the key \"{}\" in Ringfort's database {}, or a full node has evicted that key. If your applications already use Ringfort, do not import again. Otherwise import again with --replace and --delete-extra",
                 escape(name),
                 self.pair.target.number
             ))),

@@ -1,12 +1,17 @@
 //! The two ends of a transfer. Either kind of server can be the source or the target.
 
 mod cluster;
+mod connection;
+mod local;
 mod remote;
 
 use std::hash::{BuildHasher, RandomState};
 
+pub(super) use connection::Connection;
+pub use connection::Credentials;
+pub(super) use local::Local;
 use redis::{Cmd, FromRedisValue, Value};
-pub use remote::{Address, Credentials};
+pub use remote::Address;
 pub(super) use remote::{Remote, field};
 use ringfort_request::redis::keys::{self, DATABASES};
 use ringfort_types::Version;
@@ -22,6 +27,8 @@ const SCAN_KEYS: usize = 1000;
 pub(super) enum Server<'a> {
     Cluster(&'a Cluster),
     Remote(&'a Remote),
+    /// Keys of a backup, which are only a source.
+    Local(&'a Local),
 }
 
 /// One database of a server.
@@ -55,7 +62,7 @@ impl Server<'_> {
     /// What messages call this server if it is the target.
     pub(super) fn name(self) -> &'static str {
         match self {
-            Self::Cluster(_) => "Ringfort",
+            Self::Cluster(_) | Self::Local(_) => "Ringfort",
             Self::Remote(_) => "the target",
         }
     }
@@ -98,6 +105,9 @@ impl<'a> Database<'a> {
                     replies: remote.run_block(commands())?.into_iter(),
                     is_repeated: false,
                 })
+            }
+            Server::Local(local) => {
+                Ok(Answer { replies: local.run(&commands())?.into_iter(), is_repeated: false })
             }
         }
     }
@@ -151,6 +161,11 @@ impl<'a> Database<'a> {
         Ok(())
     }
 
+    /// Changes nothing, but fails if the server or the user's permissions allow no write.
+    pub(super) async fn check_writable(self) -> Result<(), Stop> {
+        self.run(|| vec![command("GETDEL", temporary_name())]).await.map(drop)
+    }
+
     pub(super) fn scan(self, pattern: &'a str) -> Scan<'a> {
         Scan { database: self, pattern, cursor: Some(0) }
     }
@@ -175,6 +190,7 @@ impl<'a> Database<'a> {
                 let commands = [redis::cmd("UNWATCH"), command("WATCH", name)];
                 parse(self.read(&commands).await?.pop()).map(|()| None)
             }
+            Server::Local(_) => Ok(None),
         }
     }
 
@@ -185,7 +201,7 @@ impl<'a> Database<'a> {
         version: Option<Version>,
     ) -> Result<bool, Stop> {
         match self.server {
-            Server::Cluster(_) => Ok(self.watch(name).await? == version),
+            Server::Cluster(_) | Server::Local(_) => Ok(self.watch(name).await? == version),
             Server::Remote(_) => {
                 let ended = self.read(&[redis::cmd("MULTI"), redis::cmd("EXEC")]).await?.pop();
                 Ok(parse::<Option<()>>(ended)?.is_some())
@@ -221,7 +237,7 @@ pub(super) fn temporary_name() -> Word {
 }
 
 /// Whether a [`Scan`] with this pattern returns the name.
-pub(super) fn is_match(pattern: &str, name: &[u8]) -> bool {
+pub fn is_match(pattern: &str, name: &[u8]) -> bool {
     let matches = || ringfort_redis::glob::matches(pattern.as_bytes(), name, |_| Ok(()));
     !name.starts_with(TEMPORARY.as_bytes()) && (pattern == "*" || matches!(matches(), Ok(true)))
 }

@@ -4,15 +4,12 @@ use std::cell::{Cell, RefCell};
 use std::fmt::Display;
 use std::time::Duration;
 
-use redis::{
-    Client, ClientTlsConfig, Cmd, Connection, ConnectionInfo, FromRedisValue, IntoConnectionInfo,
-    ProtocolVersion, ServerError, TlsCertificates, Value,
-};
+use redis::{Cmd, ConnectionInfo, FromRedisValue, IntoConnectionInfo, ServerError, Value};
 
+use super::connection::{Connection, Credentials, Dialer};
 use crate::error::{Error, escape};
 use crate::redis::key::{command, encode, error_text, parse};
 
-const CONNECT_TIME: Duration = Duration::from_secs(10);
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 
 /// What the URL says.
@@ -22,15 +19,6 @@ pub struct Address {
     role: &'static str,
     /// `None`: all databases.
     pub database: Option<u32>,
-}
-
-/// The secrets for the server that the URL names. Certificates and keys are PEM.
-pub struct Credentials {
-    pub password: Option<String>,
-    /// `None`: the authorities of the system.
-    pub ca: Option<Vec<u8>>,
-    /// A certificate and its private key.
-    pub identity: Option<(Vec<u8>, Vec<u8>)>,
 }
 
 impl Address {
@@ -51,7 +39,7 @@ impl Address {
 }
 
 pub(crate) struct Remote {
-    client: Client,
+    dialer: Dialer,
     /// `None`: the connection has failed.
     connection: RefCell<Option<Connection>>,
     selected: Cell<u32>,
@@ -69,8 +57,11 @@ pub(crate) struct Remote {
 
 impl Remote {
     pub(crate) fn connect(address: &Address, credentials: Credentials) -> Result<Self, Error> {
+        let dialer = Dialer::new(&address.info, credentials).map_err(|error| {
+            Error::Invalid(format!("the settings for the {} are wrong: {error}", address.role))
+        })?;
         let mut remote = Self {
-            client: client(address, credentials)?,
+            dialer,
             connection: RefCell::new(None),
             selected: Cell::new(0),
             role: address.role,
@@ -80,7 +71,7 @@ impl Remote {
             has_field_expiry: false,
             is_followed: false,
         };
-        remote.connection.replace(Some(remote.open()?));
+        remote.connection.replace(Some(remote.open(SILENCE_MAX)?));
         let info = remote.check_server()?;
         remote.run_id = field(&info, "run_id").map(str::to_owned);
         remote.is_ringfort = field(&info, "server_name") == Some("ringfort");
@@ -92,7 +83,7 @@ impl Remote {
     }
 
     pub(crate) fn reconnect(&self) -> Result<(), Error> {
-        self.connection.replace(Some(self.open()?));
+        self.connection.replace(Some(self.open(SILENCE_MAX)?));
         self.selected.set(0);
         let info = self.check_server()?;
         if field(&info, "server_name") == Some("ringfort") {
@@ -102,15 +93,9 @@ impl Remote {
         self.run(&[redis::cmd("DBSIZE")]).map(drop)
     }
 
-    /// Opens a further connection.
-    pub(crate) fn open(&self) -> Result<Connection, Error> {
-        let connection =
-            self.client.get_connection_with_timeout(CONNECT_TIME).and_then(|connection| {
-                connection.set_read_timeout(Some(SILENCE_MAX))?;
-                connection.set_write_timeout(Some(SILENCE_MAX))?;
-                Ok(connection)
-            });
-        connection.map_err(|error| self.lost(error))
+    /// Opens a further connection, which fails after `silence` without progress.
+    pub(crate) fn open(&self, silence: Duration) -> Result<Connection, Error> {
+        self.dialer.open(silence).map_err(|error| self.lost(error))
     }
 
     /// Returns false if the server refuses the database.
@@ -142,6 +127,12 @@ impl Remote {
         Ok(self.call::<String>(command("INFO", "keyspace"))?.lines().filter_map(database).collect())
     }
 
+    /// The setting `notify-keyspace-events`. `None`: the server forbids `CONFIG`.
+    pub(crate) fn event_setting(&self) -> Result<Option<String>, Error> {
+        let reply = self.run(&[command("CONFIG", ("GET", "notify-keyspace-events"))])?.pop();
+        Ok(parse::<(String, String)>(reply).ok().map(|(_, flags)| flags))
+    }
+
     /// Runs commands in a pipeline. Each has a reply, which may be an error.
     pub(crate) fn run(&self, commands: &[Cmd]) -> Result<Vec<Value>, Error> {
         if commands.is_empty() {
@@ -149,9 +140,8 @@ impl Remote {
         }
         let mut connection =
             self.connection.take().ok_or_else(|| self.failed("the connection is closed"))?;
-        let sent = connection.send_packed_command(&encode(commands));
-        let replies =
-            sent.and_then(|()| commands.iter().map(|_| connection.recv_response()).collect());
+        let sent = connection.send(&encode(commands));
+        let replies = sent.and_then(|()| commands.iter().map(|_| connection.receive()).collect());
         let replies: Vec<Value> = replies.map_err(|error| self.lost(error))?;
         // These errors say nothing about a key.
         if let Some(error) =
@@ -232,22 +222,4 @@ fn errors(replies: &[Value]) -> impl Iterator<Item = &ServerError> {
         Value::ServerError(error) => Some(error),
         _ => None,
     })
-}
-
-fn client(Address { info, role, .. }: &Address, credentials: Credentials) -> Result<Client, Error> {
-    let mut settings = info.redis_settings().clone().set_db(0).set_protocol(ProtocolVersion::RESP2);
-    if let Some(password) = credentials.password {
-        settings = settings.set_password(password);
-    }
-    let info = info.clone().set_redis_settings(settings);
-    let root_cert = credentials.ca;
-    let client_tls = credentials
-        .identity
-        .map(|(client_cert, client_key)| ClientTlsConfig { client_cert, client_key });
-    let client = match root_cert.is_some() || client_tls.is_some() {
-        true => Client::build_with_tls(info, TlsCertificates { client_tls, root_cert }),
-        false => Client::open(info),
-    };
-    client
-        .map_err(|error| Error::Invalid(format!("the settings for the {role} are wrong: {error}")))
 }

@@ -69,14 +69,17 @@ impl State {
             let pending = read_pending(database, name, &group).await?;
             let consumers: Vec<Fields> =
                 database.ask(command("XINFO", ("CONSUMERS", name, &group))).await?;
-            let consumers = consumers
+            let mut consumers: BTreeSet<Word> = consumers
                 .into_iter()
                 .map(|mut it| parse(it.remove("name")))
                 .collect::<Result<_, _>>()?;
+            // An entry that `XNACK` has released has no owner. Its copy belongs to a consumer with an empty name.
+            consumers.extend(pending.values().any(|it| it.owner.is_empty()).then(Word::new));
             let delivered = Id::of_reply(fields.remove("last-delivered-id"))?;
-            let read: Option<u64> = parse(fields.remove("entries-read").or(Some(Value::Nil)))?;
+            let read: Option<i64> = parse(fields.remove("entries-read").or(Some(Value::Nil)))?;
             // Some servers lower a greater number when it is set.
-            let entries_read = read.zip(head.counters).map(|(read, (added, _))| read.min(added));
+            let entries_read =
+                read.zip(head.counters).map(|(read, (added, _))| counter(read).min(added));
             groups.insert(group, Group { delivered, entries_read, consumers, pending });
         }
         Ok(Self { head, groups })
@@ -120,7 +123,9 @@ impl Head {
         let first: Option<(Word, Value)> = parse(fields.remove("first-entry"))?;
         let counters = match fields.remove("entries-added") {
             None => None,
-            added => Some((parse(added)?, Id::of_reply(fields.remove("max-deleted-entry-id"))?)),
+            added => {
+                Some((counter(parse(added)?), Id::of_reply(fields.remove("max-deleted-entry-id"))?))
+            }
         };
         Ok(Self {
             length: parse(fields.remove("length"))?,
@@ -204,6 +209,11 @@ impl ToRedisArgs for Id {
     }
 }
 
+/// Redis prints a counter that has overflowed as a negative number, which no command accepts. The copy gets the greatest number instead.
+fn counter(printed: i64) -> u64 {
+    u64::try_from(printed).unwrap_or(i64::MAX.unsigned_abs())
+}
+
 async fn read_pending(
     database: Database<'_>,
     name: &[u8],
@@ -215,11 +225,15 @@ async fn read_pending(
             database.ask(command("XPENDING", (name, group, first, "+", PENDING_PAGE))).await?;
         let (now_ms, has_more) = (now_ms(), page.len() == PENDING_PAGE);
         for entry in page {
-            let (id, owner, idle_ms, deliveries): (Word, _, u64, _) = parse(Some(entry))?;
+            let (id, owner, idle_ms, deliveries): (Word, Word, i64, i64) = parse(Some(entry))?;
+            // A released entry can be claimed at once, however long a consumer wants to wait.
+            let is_released = idle_ms < 0 && owner.is_empty();
+            let idle_ms = if is_released { u64::MAX } else { idle_ms.max(0).unsigned_abs() };
             // `XCLAIM` would replace a time before 1970 by the present time.
             let delivered_unix_ms = now_ms.saturating_sub(idle_ms).max(TIME_TOLERANCE_MS);
             let id = Id::parse(&id)?;
-            pending.insert(id, Pending { owner, deliveries, delivered_unix_ms });
+            pending
+                .insert(id, Pending { owner, deliveries: counter(deliveries), delivered_unix_ms });
             next = id.next().filter(|_| has_more);
         }
     }

@@ -1,0 +1,49 @@
+//! Copies keys of a backup into a database that is in use. Each key appears whole, and no key is deleted.
+
+use bytes::Bytes;
+
+use super::report::Report;
+use super::server::{Database, Local, Pair, Server};
+use super::{copy, walk};
+use crate::cluster::Cluster;
+use crate::error::Error;
+
+/// The database that gets the keys.
+pub struct Restorer<'a> {
+    cluster: &'a Cluster,
+    target: Database<'a>,
+}
+
+impl<'a> Restorer<'a> {
+    /// Fails unless the user may write to the database.
+    pub async fn new(cluster: &'a Cluster, number: u32) -> Result<Self, Error> {
+        let target = Database { server: Server::Cluster(cluster), number };
+        target.check_writable().await?;
+        Ok(Self { cluster, target })
+    }
+
+    /// The names that the database lacks, in their order.
+    pub async fn absent(&self, names: &[Vec<u8>]) -> Result<Vec<Vec<u8>>, Error> {
+        const REQUEST_NAMES: usize = 1000;
+        let mut absent = Vec::new();
+        for names in names.chunks(REQUEST_NAMES) {
+            absent.extend(copy::absent(self.target, names.to_vec()).await?);
+        }
+        Ok(absent)
+    }
+
+    /// Copies the stored keys of the database `number`, which include the pages of their collections. Each has its value, and its time to
+    /// live in milliseconds.
+    pub async fn copy(
+        &self,
+        number: u32,
+        stored: Vec<(Bytes, Bytes, Option<u64>)>,
+        replaces: bool,
+        report: &mut Report,
+    ) -> Result<(), Error> {
+        let local = Local::new(number, stored);
+        let source = Database { server: Server::Local(&local), number };
+        let pair = Pair { source, target: self.target };
+        walk::copy_only(pair, &*self.cluster.host, replaces, report).await
+    }
+}

@@ -27,7 +27,7 @@
 //!   retention cannot take those files away.
 //! - A restore neither deletes nor writes what its backup has excluded.
 //! - A restore makes no key expire early, and revives no expired key unless it is asked to.
-//! - Memory depends on the number of shards and on the largest value, not on the amount of data.
+//! - Memory depends on the number of shards and on the largest value (for a [`Selection`], the largest collection), not on the amount of data.
 #![allow(clippy::disallowed_methods, reason = "only the module `schedule` is a core")]
 
 mod activity;
@@ -73,6 +73,8 @@ pub use repository::{
     Choice, Expected, Listed, ListedPoint, Point, PointId, Problem, ReadTurn, Retention,
     add_known_damage, choose, find_loss, list, list_points,
 };
-pub use restore::{Abandoned, Expired, Prepared, Restore, Restored, abandon, prepare};
+pub use restore::{
+    Abandoned, Expired, Portion, Prepared, Restore, Restored, Selection, abandon, prepare,
+};
 pub use target::{Access, Fault, MemoryStore, Place, Target};
 pub use time::{format_time, now_ms, parse_time};

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use ringfort_request::Description;
 use ringfort_types::format_duration;
 
 use super::claims::Plan;
@@ -11,7 +12,7 @@ use super::spool::{Spool, SpoolWriter};
 use super::survey::{self, Needs};
 use crate::replay::Replay;
 use crate::repository::{self, Candidates};
-use crate::{Error, Event, Observer, Phase, Point, Verified, format_time};
+use crate::{Choice, Error, Event, Observer, Phase, Point, Verified, format_time};
 
 /// A continuous backup has a point every 5 minutes even without changes, so an older point may lack many writes.
 const MUCH_OLDER_MS: u64 = 6 * 60_000;
@@ -118,6 +119,20 @@ impl<'a> Input<'a> {
         }
     }
 
+    /// Fails if a [replay](Self::replay) of the source has opened other files than the verification.
+    pub(super) fn check_unchanged(
+        &self,
+        verified: &Verified,
+        replay: &Replay<'_>,
+    ) -> Result<(), Error> {
+        match self {
+            Self::Source(..) if !verified.ids.starts_with(&replay.ids) => Err(Error::Damaged(
+                "a file of the backup was replaced since it was verified".into(),
+            )),
+            _ => Ok(()),
+        }
+    }
+
     /// Reads the entries again, to write them.
     pub(super) fn replay<'b>(&'b self, restore: &Restore<'b>) -> Replay<'b> {
         match self {
@@ -127,6 +142,38 @@ impl<'a> Input<'a> {
             Self::Spool(spool) => spool.replay(restore, Phase::Load),
         }
     }
+}
+
+/// Refuses to replace keys with the newest point of a source if the cluster has reported a newer point, which is in another place.
+/// A point that the user has chosen is never refused, and neither is the backup of another cluster that the user has named.
+pub(super) fn refuse_outdated(
+    restore: &Restore<'_>,
+    point: &Verified,
+    cluster: &Description,
+) -> Result<(), Error> {
+    let Choice { at_ms, point: named, cluster: named_cluster } = &restore.choice;
+    let is_foreign = point.cluster_id != cluster.origin.cluster_id;
+    let is_chosen = is_foreign && named_cluster.is_some()
+        || at_ms.is_some()
+        || named.is_some()
+        || restore.source.file.is_some();
+    let (name, newest_ms) = (&cluster.last_backup, cluster.last_backup_unix_ms);
+    // The cluster dates a backup by its own clock, so the same point can have two times.
+    let doubt_ms = if *name == point.name { point.uncertainty.later_ms } else { 0 };
+    if !restore.replaces
+        || is_chosen
+        || newest_ms <= point.unix_ms.saturating_add(doubt_ms.saturating_mul(2))
+    {
+        return Ok(());
+    }
+    Err(Error::Usage(format!(
+        "the newest restore point in {} is of {}, but the cluster's last backup {} is of {}, so --replace would discard writes that a backup has. Nothing was changed. Restore from the place that has the newer backup, which may be the disk of another node. To use the older point, add --point {}",
+        repository::location(restore.source),
+        format_time(point.unix_ms),
+        name.escape_debug(),
+        format_time(newest_ms),
+        point.name.escape_debug()
+    )))
 }
 
 /// Compares the point that was read with the requested time. The time of a stream is known only now.

@@ -18,6 +18,7 @@ mod quotas;
 mod range;
 mod redis;
 mod sample;
+mod selection;
 mod spool;
 mod survey;
 #[cfg(test)]
@@ -29,17 +30,18 @@ use bytes::Bytes;
 use ringfort_request::{BackupReport, ControlsRead, Description, Intent};
 
 use crate::calls::Calls;
-use crate::{Choice, Error, Event, Host, Observer, Target, Verified, format_time};
+use crate::{Error, Event, Host, Observer, Target, Verified};
 use age::{Age, Reading};
 use claims::{Claims, Plan, Stage};
 use expired::Deadlines;
 pub use expired::Expired;
-use input::Input;
+use input::{Input, refuse_outdated};
 use loader::Loader;
 use mapping::Mapping;
 pub use options::Restore;
 use patches::{HeldDeadlines, Patches};
 use quotas::QuotaNeeds;
+pub use selection::{Portion, Selection};
 
 /// Nodes report space that has become free within this time.
 const FREED_SPACE_TIME: Duration = Duration::from_secs(5);
@@ -183,38 +185,6 @@ pub async fn prepare(restore: Restore<'_>) -> Result<Prepared<'_>, Error> {
         plan,
     };
     prepared.check_source().map(|()| prepared)
-}
-
-/// Refuses to replace keys with the newest point of a source if the cluster has reported a newer point, which is in another place.
-/// A point that the user has chosen is never refused, and neither is the backup of another cluster that the user has named.
-fn refuse_outdated(
-    restore: &Restore<'_>,
-    point: &Verified,
-    cluster: &Description,
-) -> Result<(), Error> {
-    let Choice { at_ms, point: named, cluster: named_cluster } = &restore.choice;
-    let is_foreign = point.cluster_id != cluster.origin.cluster_id;
-    let is_chosen = is_foreign && named_cluster.is_some()
-        || at_ms.is_some()
-        || named.is_some()
-        || restore.source.file.is_some();
-    let (name, newest_ms) = (&cluster.last_backup, cluster.last_backup_unix_ms);
-    // The cluster dates a backup by its own clock, so the same point can have two times.
-    let doubt_ms = if *name == point.name { point.uncertainty.later_ms } else { 0 };
-    if !restore.replaces
-        || is_chosen
-        || newest_ms <= point.unix_ms.saturating_add(doubt_ms.saturating_mul(2))
-    {
-        return Ok(());
-    }
-    Err(Error::Usage(format!(
-        "the newest restore point in {} is of {}, but the cluster's last backup {} is of {}, so --replace would discard writes that a backup has. Nothing was changed. Restore from the place that has the newer backup, which may be the disk of another node. To use the older point, add --point {}",
-        crate::repository::location(restore.source),
-        format_time(point.unix_ms),
-        name.escape_debug(),
-        format_time(newest_ms),
-        point.name.escape_debug()
-    )))
 }
 
 /// Checks that the point `fits`. The local copy may have taken space on the disk of a node, so a copy that is not needed gives way.
@@ -379,7 +349,6 @@ impl Prepared<'_> {
     async fn load(&self, mapping: &Mapping, floor: u64) -> Result<u64, Error> {
         let mut replay = self.input.replay(&self.restore);
         let mut loader = Loader::new(&self.claims, floor, self.restore.rate);
-        let reads_source = matches!(self.input, Input::Source(..));
         let (manifest, mut number) = (&self.verified.manifest, 0);
         let mut held = HeldDeadlines::new(&self.patches, manifest, &mapping.prefix);
         let mut add = async |loader: &mut Loader<'_>, expiry, entry| {
@@ -388,11 +357,7 @@ impl Prepared<'_> {
             loader.add(number, change).await
         };
         while let Some(entries) = loader.during(replay.next()).await?? {
-            if reads_source && !self.verified.ids.starts_with(&replay.ids) {
-                return Err(Error::Damaged(
-                    "a file of the backup was replaced since it was verified".into(),
-                ));
-            }
+            self.input.check_unchanged(&self.verified, &replay)?;
             let expiry = self.claims.age.expiry(self.restore.host);
             for mut entry in entries {
                 held.take_from(&mut entry);

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
+use ringfort_request::redis::keys;
 use ringfort_request::{BackupPage, BackupRead, Change, ChangeKind, Load, RestoreState};
 
 use super::claims::{CALLS_MAX, Claims};
@@ -37,8 +38,14 @@ pub(super) async fn count(
                 } else {
                     ", or delete what is there with --replace"
                 };
+                let or_match = match keys::split(&mapping.range) {
+                    Some(_) => {
+                        ". To add only the missing keys of a Redis database, give --redis and --match '*'"
+                    }
+                    None => "",
+                };
                 return Err(Error::Cluster(format!(
-                    "the range is not empty: it has the {kind} \"{:.100}\". Restore under another prefix with --into{or_replace}",
+                    "the range is not empty: it has the {kind} \"{:.100}\". Restore under another prefix with --into{or_replace}{or_match}",
                     first.key.escape_ascii().to_string()
                 )));
             }

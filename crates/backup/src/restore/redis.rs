@@ -103,7 +103,7 @@ fn refusal(mapping: &Mapping, database: u32, place: &str) -> Error {
     let remedy = if mapping.left_out.as_deref().and_then(part_of) == Some(database) {
         "This restore point lacks the other part, which was being restored at the time: choose another point with --at"
     } else {
-        "Restore a whole database: end --prefix and --into with the closing brace, as in --prefix '{redis3}' --into '{redis9}'"
+        "Restore a whole database, as in --redis 3 --into 9, or choose keys, as in --redis 3 --match 'jobs*'"
     };
     Error::Usage(format!(
         "the restore covers only a part of Redis database {database}, and the {place} has large collections or hashes whose fields expire, which the restore could separate from their pages or their clock. Nothing was changed. {remedy}"

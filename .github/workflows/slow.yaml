@@ -21,7 +21,7 @@ jobs:
         include:
           - part: tests
             apt: btrfs-progs nginx-light prometheus strace
-            conda: minio-server
+            conda: minio-server redis-server=8.8
           - part: texts
           - part: campaign
           - part: faults

@@ -92,7 +92,7 @@ pub(crate) enum Command {
     /// Append to, read and consume durable streams of messages
     #[command(subcommand, after_help = messages::STREAM_EXAMPLES)]
     Stream(messages::StreamCommand),
-    /// Move data from Redis or Valkey to Ringfort
+    /// Check a Redis or Valkey server, and move its data to Ringfort
     #[command(subcommand)]
     Redis(redis::RedisCommand),
     /// Run a command while holding a lock
@@ -399,7 +399,7 @@ pub(crate) struct GetArguments {
 }
 
 #[derive(Debug, Args)]
-#[command(group = ArgGroup::new("range").args(["prefix", "start", "end", "all"]).multiple(true))]
+#[command(group = ArgGroup::new("range").args(["prefix", "redis", "start", "end", "all"]).multiple(true))]
 pub(crate) struct DelArguments {
     /// The key
     #[arg(required_unless_present = "range", conflicts_with_all = ["range", "yes", "dry_run"])]
@@ -410,6 +410,9 @@ pub(crate) struct DelArguments {
     /// Remove the keys with this prefix, not atomically
     #[arg(long, value_name = "PREFIX")]
     pub(crate) prefix: Option<OsString>,
+    /// Remove the keys of this Redis database, not atomically
+    #[arg(long, value_name = "DATABASE", value_parser = redis::prefix::<OsString>(), conflicts_with = "prefix")]
+    pub(crate) redis: Option<OsString>,
     /// Remove the keys from this key on (inclusive)
     #[arg(long, value_name = "KEY")]
     pub(crate) start: Option<OsString>,
@@ -417,7 +420,7 @@ pub(crate) struct DelArguments {
     #[arg(long, value_name = "KEY")]
     pub(crate) end: Option<OsString>,
     /// Remove all keys
-    #[arg(long, conflicts_with_all = ["prefix", "start", "end"])]
+    #[arg(long, conflicts_with_all = ["prefix", "redis", "start", "end"])]
     pub(crate) all: bool,
     #[command(flatten)]
     pub(crate) change: ChangeArguments,
@@ -437,6 +440,9 @@ pub(crate) struct RangeArguments {
     /// The same as PREFIX
     #[arg(long = "prefix", value_name = "PREFIX", conflicts_with = "prefix")]
     prefix_flag: Option<OsString>,
+    /// Only the keys of this Redis database
+    #[arg(long, value_name = "DATABASE", value_parser = redis::prefix::<OsString>(), conflicts_with_all = ["prefix", "prefix_flag"])]
+    redis: Option<OsString>,
     /// The first key, inclusive
     #[arg(long, default_value = "", value_name = "KEY")]
     pub(crate) start: OsString,
@@ -479,6 +485,9 @@ pub(crate) struct ScanArguments {
 impl RangeArguments {
     /// What the keys begin with, however it was said; empty: all keys.
     pub(crate) fn prefix(&self) -> &OsStr {
-        self.prefix.as_ref().or(self.prefix_flag.as_ref()).map_or(OsStr::new(""), |prefix| prefix)
+        [&self.prefix, &self.prefix_flag, &self.redis]
+            .into_iter()
+            .find_map(Option::as_deref)
+            .unwrap_or_default()
     }
 }

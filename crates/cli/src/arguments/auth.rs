@@ -137,6 +137,12 @@ pub(crate) struct RoleArguments {
     /// Allow reading and writing the keys with this prefix; repeatable
     #[arg(long, value_name = "PREFIX")]
     pub(crate) read_write: Vec<OsString>,
+    /// Allow reading and writing this Redis database; repeatable
+    #[arg(long, value_name = "DATABASE", value_parser = super::redis::prefix::<OsString>())]
+    pub(crate) redis: Vec<OsString>,
+    /// Allow reading this Redis database; repeatable
+    #[arg(long, value_name = "DATABASE", value_parser = super::redis::prefix::<OsString>())]
+    pub(crate) read_redis: Vec<OsString>,
     /// Accept an empty prefix, as in --read '', which stands for all keys
     #[arg(long)]
     pub(crate) all_keys: bool,
@@ -144,7 +150,7 @@ pub(crate) struct RoleArguments {
     #[arg(long, value_name = "VERB", value_delimiter = ',', value_parser = ["cluster", "auth", "backup", "metrics"])]
     pub(crate) allow: Vec<String>,
     /// The role allows nothing
-    #[arg(long, conflicts_with_all = ["read", "write", "read_write", "allow"])]
+    #[arg(long, conflicts_with_all = ["read", "write", "read_write", "redis", "read_redis", "allow"])]
     pub(crate) no_grants: bool,
     #[command(flatten)]
     pub(crate) connection: Connection,

@@ -23,12 +23,13 @@ Examples:
   ringfort backup create backups/
   ringfort backup create s3://acme/ringfort --continuous --keep 7
   ringfort backup restore backups/ --at 15m --prefix orders/ --into undo/orders/
+  ringfort backup restore --redis 0 --match 'order:*' --at 15m
   ringfort backup schedule --every 1d --start 03:00 --keep 14";
 
 const RESTORE_HELP: &str = "\
 The backup is verified and copied to TMPDIR before anything is written. The range answers 503 until
 the restore ends. Exit code 4: it was interrupted, and the range stays closed until --resume or
---abandon.";
+--abandon. With --match, no range is closed, and you repeat an interrupted restore.";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum BackupCommand {
@@ -68,6 +69,9 @@ pub(crate) struct CreateArguments {
     /// Leave out the keys of this cache, or of this prefix, which ends with a separator such as a slash; can be repeated
     #[arg(long, value_name = "NAME")]
     pub(crate) exclude: Vec<String>,
+    /// Leave out this Redis database, like --exclude; can be repeated
+    #[arg(long, value_name = "DATABASE", value_parser = super::redis::prefix::<String>())]
+    pub(crate) exclude_redis: Vec<String>,
     /// Make a backup without --key-file although the cluster or the target has encrypted backups
     #[arg(long, conflicts_with = "key_file")]
     pub(crate) allow_unencrypted: bool,
@@ -106,13 +110,19 @@ pub(crate) struct VerifyArguments {
 
 #[derive(Debug, Args)]
 pub(crate) struct RestoreArguments {
-    /// A file, a directory, - or s3://bucket/path
-    #[arg(value_parser = place(), required_unless_present = "abandon")]
+    /// A file, a directory, - or s3://bucket/path [default: the target of the scheduled backups]
+    #[arg(value_parser = place())]
     pub(crate) source: Option<Place>,
     /// Only keys and streams with this prefix [default: all]
     #[arg(long, value_name = "PREFIX")]
     pub(crate) prefix: Option<OsString>,
-    /// Restore the keys under this prefix, which replaces --prefix in their names
+    /// Only this Redis database
+    #[arg(long, value_name = "DATABASE", conflicts_with = "prefix")]
+    pub(crate) redis: Option<u8>,
+    /// Only the Redis keys that match this pattern of SCAN; deletes nothing, and the database keeps serving
+    #[arg(long = "match", value_name = "PATTERN", value_parser = NonEmptyStringValueParser::new(), requires = "redis", conflicts_with_all = ["prefix", "with_users", "resume", "abandon", "rate"])]
+    pub(crate) pattern: Option<String>,
+    /// Restore the keys under this prefix, which replaces --prefix in their names; with --redis, the number of a database
     #[arg(long, value_name = "PREFIX")]
     pub(crate) into: Option<OsString>,
     /// Use the newest restore point at or before this time: 2026-01-31T09:30:00Z, or 15m for 15 minutes ago [default: the newest]
@@ -124,7 +134,7 @@ pub(crate) struct RestoreArguments {
     /// The cluster whose backup to restore, if the source has backups of several clusters
     #[arg(long, value_name = "ID", value_parser = NonEmptyStringValueParser::new())]
     pub(crate) cluster: Option<String>,
-    /// Delete the existing keys and streams of the range; asks for confirmation
+    /// Delete the existing keys and streams of the range, or with --match overwrite existing keys; asks for confirmation
     #[arg(long)]
     pub(crate) replace: bool,
     /// Restore what the backup has, although it lacks some shards or a part of the range
@@ -170,8 +180,11 @@ pub(crate) struct ScheduleArguments {
     /// Leave out the keys of this cache, or of this prefix, which ends with a separator such as a slash; can be repeated, and replaces the earlier list
     #[arg(long, value_name = "NAME")]
     pub(crate) exclude: Vec<String>,
+    /// Leave out this Redis database, like --exclude; can be repeated
+    #[arg(long, value_name = "DATABASE", value_parser = super::redis::prefix::<String>())]
+    pub(crate) exclude_redis: Vec<String>,
     /// Leave out nothing
-    #[arg(long, conflicts_with = "exclude")]
+    #[arg(long, conflicts_with_all = ["exclude", "exclude_redis"])]
     pub(crate) no_exclude: bool,
     /// Turn the schedule on
     #[arg(long)]

@@ -41,6 +41,9 @@ pub(crate) struct ExportArguments {
     /// Only keys with this prefix [default: all keys]
     #[arg(long, value_name = "PREFIX")]
     pub(crate) prefix: Option<OsString>,
+    /// Only the keys of this Redis database
+    #[arg(long, value_name = "DATABASE", value_parser = super::redis::prefix::<OsString>(), conflicts_with = "prefix")]
+    pub(crate) redis: Option<OsString>,
     /// The format of the file [default: csv if FILE ends with .csv, otherwise jsonl]
     #[arg(long, value_enum, ignore_case = true)]
     pub(crate) format: Option<Choice<FileFormat>>,

@@ -95,6 +95,9 @@ pub(crate) struct HintArguments {
     /// Put this text in front of every key
     #[arg(long, value_name = "PREFIX")]
     prefix: Option<OsString>,
+    /// Store the keys in this Redis database
+    #[arg(long, value_name = "DATABASE", value_parser = super::redis::prefix::<OsString>(), conflicts_with = "prefix")]
+    redis: Option<OsString>,
 }
 
 impl From<HintArguments> for Hints {
@@ -109,7 +112,7 @@ impl From<HintArguments> for Hints {
             ignore_column: flags.ignore_column,
             json_values: flags.json_values,
             skip_missing: flags.skip_missing,
-            prefix: flags.prefix,
+            prefix: flags.prefix.or(flags.redis),
         }
     }
 }

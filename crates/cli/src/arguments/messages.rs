@@ -47,8 +47,11 @@ cannot kill anything. If the group is deleted, the consumer exits with an error.
 #[derive(Debug, Args)]
 pub(crate) struct Following {
     /// Use all names with this prefix, instead of a single name
-    #[arg(long, conflicts_with = "name", required_unless_present = "name")]
+    #[arg(long, conflicts_with = "name", required_unless_present_any = ["name", "redis"])]
     pub(crate) prefix: Option<OsString>,
+    /// Use all names of this Redis database
+    #[arg(long, value_name = "DATABASE", value_parser = super::redis::prefix::<OsString>(), conflicts_with_all = ["name", "prefix"])]
+    pub(crate) redis: Option<OsString>,
     /// Where to begin: now, a token, or state (existing keys first; a channel has no state)
     #[arg(long, default_value = "now", allow_hyphen_values = true)]
     pub(crate) from: String,

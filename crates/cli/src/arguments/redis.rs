@@ -2,12 +2,22 @@
 
 use std::path::{Path, PathBuf};
 
-use clap::builder::NonEmptyStringValueParser;
+use clap::builder::{NonEmptyStringValueParser, TypedValueParser};
 use clap::{Args, Subcommand};
+use ringfort_request::redis::keys;
 
 use super::Connection;
 use super::copy::RetryArguments;
+use crate::output::Format;
 use crate::paths;
+
+const CHECK_HELP: &str = "\
+The check only reads the server, and needs no cluster. It knows the commands that the server has
+run since its start, so check a server that has seen all your workloads. The exit code is 1 if
+something would not work, or could not be checked.
+
+Example:
+  ringfort redis check redis://127.0.0.1:6379";
 
 const IMPORT_HELP: &str = "\
 The import only reads the source, and compares every key with its copy. If a key cannot be imported
@@ -34,12 +44,42 @@ Examples:
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum RedisCommand {
+    /// Say which commands, keys, functions and settings of a running Redis or Valkey server would not work on Ringfort
+    #[command(after_help = CHECK_HELP)]
+    Check(CheckArguments),
     /// Copy the keys of a running Redis or Valkey server, with their types and times to live
     #[command(after_help = IMPORT_HELP)]
     Import(ImportArguments),
     /// Copy Ringfort's Redis databases into a running Redis or Valkey server
     #[command(after_help = EXPORT_HELP)]
     Export(ExportArguments),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct CheckArguments {
+    /// The source: a URL with the scheme redis, or rediss for TLS. A path such as /0 selects the keys of one database
+    pub(crate) url: String,
+    #[command(flatten)]
+    pub(crate) source: SourceArguments,
+    /// How the result is printed
+    #[arg(short, long, value_enum, default_value_t)]
+    pub(crate) output: Format,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct SourceArguments {
+    /// File with the password for the source
+    #[arg(long, value_name = "FILE", value_parser = paths::parser())]
+    source_password_file: Option<PathBuf>,
+    /// PEM file with the CA of the source [default: the CAs of the system]
+    #[arg(long, value_name = "FILE", value_parser = paths::parser())]
+    source_ca: Option<PathBuf>,
+    /// PEM file with a client certificate for the source
+    #[arg(long, value_name = "FILE", value_parser = paths::parser(), requires = "source_key")]
+    source_cert: Option<PathBuf>,
+    /// PEM file with the private key of that certificate
+    #[arg(long, value_name = "FILE", value_parser = paths::parser(), requires = "source_cert")]
+    source_key: Option<PathBuf>,
 }
 
 #[derive(Debug, Args)]
@@ -56,18 +96,8 @@ pub(crate) struct ImportArguments {
     /// Forget that other sources were imported into the same databases, so that --delete-extra may delete their keys
     #[arg(long)]
     pub(crate) only_source: bool,
-    /// File with the password for the source
-    #[arg(long, value_name = "FILE", value_parser = paths::parser())]
-    source_password_file: Option<PathBuf>,
-    /// PEM file with the CA of the source [default: the CAs of the system]
-    #[arg(long, value_name = "FILE", value_parser = paths::parser())]
-    source_ca: Option<PathBuf>,
-    /// PEM file with a client certificate for the source
-    #[arg(long, value_name = "FILE", value_parser = paths::parser(), requires = "source_key")]
-    source_cert: Option<PathBuf>,
-    /// PEM file with the private key of that certificate
-    #[arg(long, value_name = "FILE", value_parser = paths::parser(), requires = "source_cert")]
-    source_key: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) source: SourceArguments,
     #[command(flatten)]
     pub(crate) transfer: TransferArguments,
 }
@@ -123,7 +153,7 @@ pub(crate) struct CredentialFiles<'a> {
     pub(crate) identity: Option<(&'a Path, &'a Path)>,
 }
 
-impl ImportArguments {
+impl SourceArguments {
     pub(crate) fn credentials(&self) -> CredentialFiles<'_> {
         CredentialFiles {
             password: self.source_password_file.as_deref(),
@@ -141,4 +171,11 @@ impl ExportArguments {
             identity: self.target_cert.as_deref().zip(self.target_key.as_deref()),
         }
     }
+}
+
+/// Reads the number of a Redis database, and gives the prefix of its keys.
+pub(super) fn prefix<T: From<String> + Clone + Send + Sync + 'static>()
+-> impl TypedValueParser<Value = T> {
+    let prefix = |number: u8| String::from_utf8_lossy(&keys::key(number.into(), b"")).into_owned();
+    clap::value_parser!(u8).map(move |number| prefix(number).into())
 }

@@ -66,6 +66,7 @@ fn range_of(arguments: &DelArguments) -> Result<(RangeDelete, String), Failure> 
         }
     };
     let prefix = bound(&arguments.prefix, "--prefix", " with the prefix ")?;
+    let prefix = prefix.or(bound(&arguments.redis, "--redis", " with the prefix ")?);
     let start = bound(&arguments.start, "--start", " from ")?;
     let end = bound(&arguments.end, "--end", " before ")?;
     let range = match arguments.all {

@@ -4,7 +4,6 @@ use std::io::{self, IsTerminal};
 
 use ringfort_client::{Client, Quota, QuotaOptions};
 use ringfort_request::Cause;
-use ringfort_request::redis::keys;
 use serde_json::json;
 
 use super::confirm::{self, Decision};
@@ -32,12 +31,7 @@ pub(super) fn import_warning(quota: &Quota) -> String {
 
 async fn set(arguments: &SetArguments) -> Result<Exit, Failure> {
     let SetArguments { name, connection, .. } = arguments;
-    let prefix = match arguments.redis {
-        Some(database) => {
-            Some(String::from_utf8_lossy(&keys::key(database.into(), b"")).into_owned())
-        }
-        None => arguments.prefix.clone(),
-    };
+    let prefix = arguments.prefix.clone().or_else(|| arguments.redis.clone());
     let options = prefix.map_or_default(QuotaOptions::count);
     let mut options = match arguments.limit {
         Some(Limit::Bytes(bytes)) => options.with_limit(bytes),

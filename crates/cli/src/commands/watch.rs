@@ -49,7 +49,7 @@ pub(super) async fn subscribe(
 }
 
 fn prefix(following: &Following) -> Vec<u8> {
-    following.prefix.clone().map_or_default(OsString::into_vec)
+    following.prefix.clone().or_else(|| following.redis.clone()).map_or_default(OsString::into_vec)
 }
 
 async fn follow(

@@ -109,6 +109,8 @@ fn grants(arguments: &RoleArguments) -> Result<Vec<Grant>, Failure> {
         (&arguments.read, &["read"][..]),
         (&arguments.write, &["write"]),
         (&arguments.read_write, &["read", "write"]),
+        (&arguments.redis, &["read", "write"]),
+        (&arguments.read_redis, &["read"]),
     ] {
         for prefix in prefixes {
             if prefix.is_empty() && !arguments.all_keys {
@@ -124,7 +126,7 @@ fn grants(arguments: &RoleArguments) -> Result<Vec<Grant>, Failure> {
     }
     if grants.is_empty() && !arguments.no_grants {
         return Err(Failure::usage(
-            "say what the role allows: --read, --write, --read-write, --allow or --no-grants",
+            "say what the role allows: --read, --write, --read-write, --redis, --allow or --no-grants",
         ));
     }
     Ok(grants)

@@ -31,7 +31,8 @@ pub(super) async fn run(arguments: &CreateArguments) -> Result<Exit, Failure> {
     }
     let (target, watchdog) = open_target(arguments)?;
     let (key_file, cluster) = (KeyFile::read(&transfer.files)?, Remote::of(connection)?);
-    let (words, retry_for) = (&arguments.exclude, transfer.retries.retry_for);
+    let words = &[&arguments.exclude[..], &arguments.exclude_redis].concat();
+    let retry_for = transfer.retries.retry_for;
     check_exclusions(&cluster, words, arguments.partial, retry_for).await?;
     let (display, has_backup) = (Display::new(connection.output), Cell::new(false));
     let observer = |event: Event<'_>| {

@@ -3,6 +3,7 @@
 mod create;
 mod display;
 mod list;
+mod matching;
 mod points;
 mod reading;
 mod remote;
@@ -10,6 +11,7 @@ mod restore;
 pub(super) mod schedule;
 mod signals;
 mod single;
+mod source;
 mod verify;
 mod watchdog;
 

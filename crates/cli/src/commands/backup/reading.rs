@@ -3,10 +3,14 @@
 use std::io::{self, IsTerminal};
 
 use ringfort_backup::{EncryptionKey, Error, Lacking, Place};
+use ringfort_client::Client;
+use ringfort_status::ClusterReport;
 use ringfort_types::join_names;
 use serde_json::json;
 
+use crate::arguments::ChangeArguments;
 use crate::arguments::backup::ReadArguments;
+use crate::commands::confirm::{self, Decision};
 use crate::exit::Failure;
 use crate::output;
 
@@ -58,4 +62,25 @@ pub(super) fn lacks_document(lacking: &Lacking) -> serde_json::Value {
         "undecided_keys": Vec::from_iter(undecided),
         "latest_users": lacking.latest_controls,
     })
+}
+
+/// Returns whether the restore may evict keys. The check of the free space counts evictable keys as free, because a cache is always full.
+pub(super) async fn warn_of_eviction(client: &Client) -> bool {
+    match client.document::<ClusterReport>("/v1/cluster/nodes").await {
+        Ok(cluster) if cluster.nodes.iter().all(|node| node.evicts != Some(true)) => return false,
+        Ok(_) => output::say(
+            "warning: this cluster evicts keys when it is full. The restore may evict any key with a time to live, including keys outside its range and keys that it has restored",
+        ),
+        Err(error) => output::say(&format!(
+            "warning: it is unknown whether the restore may evict keys: {error}"
+        )),
+    }
+    true
+}
+
+/// Decides on a restore. The question waits on another thread, so that a signal can end it.
+pub(super) async fn ask(what: String, change: &ChangeArguments) -> Result<Decision, Failure> {
+    let change = change.clone();
+    let decision = tokio::task::spawn_blocking(move || confirm::decide(&what, &change));
+    decision.await.map_err(Failure::not_done)?
 }

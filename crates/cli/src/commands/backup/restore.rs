@@ -7,15 +7,16 @@ use bytes::Bytes;
 use ringfort_backup::{
     Abandoned, Choice, Event, Expired, Host, Place, Prepared, Restore, Target, format_time,
 };
-use ringfort_client::Client;
-use ringfort_status::ClusterReport;
+use ringfort_request::redis::keys::tag;
 use ringfort_status::text::counted;
 use serde_json::json;
 
 use super::display::Display;
-use super::reading::{keys_of, lacks, lacks_document, prefixes, refuse_terminal};
+use super::matching::{self, Wanted};
+use super::reading::{ask, keys_of, lacks, lacks_document, prefixes, warn_of_eviction};
 use super::remote::Remote;
 use super::signals::unless_stopped;
+use super::source;
 use crate::arguments::backup::RestoreArguments;
 use crate::commands::confirm::{self, Decision};
 use crate::commands::progress::keys;
@@ -30,12 +31,42 @@ pub(super) async fn run(arguments: &RestoreArguments) -> Result<Exit, Failure> {
     let (cluster, display) = (Remote::of(connection)?, Display::new(connection.output));
     // The empty component makes the path a directory, even if it does not exist.
     let spool = Target::open(&Place::Local(std::env::temp_dir().join("")), false, false)?;
-    let Some(place) = arguments.source.as_ref().filter(|_| !arguments.abandon) else {
+    if arguments.abandon {
         return abandon(arguments, &cluster, &spool, &display).await;
+    }
+    let (prefix, into) = range_of(arguments)?;
+    let (place, source) = source::open(arguments).await?;
+    let (given_keys, observer) =
+        (keys_of(&arguments.files)?, |event: Event<'_>| display.show(event));
+    let options = Restore {
+        host: &cluster,
+        source: &source,
+        // Standard input is already in a temporary file.
+        spool: (place != Place::Standard).then_some(&spool),
+        choice: Choice {
+            at_ms: arguments.at,
+            cluster: arguments.cluster.clone(),
+            point: arguments.point.clone(),
+        },
+        keys: &given_keys,
+        prefix,
+        into,
+        replaces: arguments.replace,
+        with_users: arguments.with_users,
+        with_expired: arguments.with_expired,
+        resumes: arguments.resume,
+        rate: arguments.rate,
+        retry_timeout: arguments.retries.retry_for,
+        observer: &observer,
     };
+    if let Some((database, pattern)) = arguments.redis.zip(arguments.pattern.as_deref()) {
+        let into = database_of(arguments)?.unwrap_or(database);
+        let wanted = Wanted { database: database.into(), into: into.into(), pattern };
+        return Box::pin(matching::restore(arguments, options, wanted, &display)).await;
+    }
     // Signals are handled from the start, so that a stopped restore removes its unfinished local copy.
     let has_begun = Cell::new(false);
-    let work = restore(arguments, &cluster, place, &spool, &display, &has_begun);
+    let work = restore(arguments, options, &display, &has_begun);
     let ended = unless_stopped(work).await?;
     display.clear();
     ended.unwrap_or_else(|| match has_begun.get() {
@@ -60,45 +91,37 @@ fn refuse_empty_range(arguments: &RestoreArguments) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Sets `has_begun` before the cluster is changed.
-async fn restore(
-    arguments: &RestoreArguments,
-    host: &dyn Host,
-    place: &Place,
-    spool: &Target,
-    display: &Display,
-    has_begun: &Cell<bool>,
-) -> Result<Exit, Failure> {
-    let RestoreArguments { files, retries, change, .. } = arguments;
-    refuse_terminal(place)?;
-    let mut source =
-        Target::open(place, false, files.instance_role)?.retrying_for(retries.retry_for);
-    let (given_keys, observer) = (keys_of(files)?, |event: Event<'_>| display.show(event));
-    source.spool().await?;
+/// The prefix in the backup, and the prefix that takes its place. The prefix of a Redis database includes its pages.
+fn range_of(arguments: &RestoreArguments) -> Result<(Bytes, Option<Bytes>), Failure> {
     let bytes = |text: &Option<OsString>| {
         text.as_ref().map(|text| Bytes::copy_from_slice(text.as_encoded_bytes()))
     };
-    let restore = Restore {
-        host,
-        source: &source,
-        // Standard input is already in a temporary file.
-        spool: (*place != Place::Standard).then_some(spool),
-        choice: Choice {
-            at_ms: arguments.at,
-            cluster: arguments.cluster.clone(),
-            point: arguments.point.clone(),
-        },
-        keys: &given_keys,
-        prefix: bytes(&arguments.prefix).unwrap_or_default(),
-        into: bytes(&arguments.into),
-        replaces: arguments.replace,
-        with_users: arguments.with_users,
-        with_expired: arguments.with_expired,
-        resumes: arguments.resume,
-        rate: arguments.rate,
-        retry_timeout: retries.retry_for,
-        observer: &observer,
+    let tag = |database: u8| Bytes::from(tag(database.into()));
+    Ok(match arguments.redis {
+        Some(database) => (tag(database), database_of(arguments)?.map(tag)),
+        None => (bytes(&arguments.prefix).unwrap_or_default(), bytes(&arguments.into)),
+    })
+}
+
+/// The value of `--into` in a restore of a Redis database.
+fn database_of(arguments: &RestoreArguments) -> Result<Option<u8>, Failure> {
+    let number = |text: &OsString| {
+        let number = text.to_str().and_then(|text| text.parse().ok());
+        number.ok_or_else(|| {
+            Failure::usage("with --redis, --into takes the number of a database, from 0 to 255")
+        })
     };
+    arguments.into.as_ref().map(number).transpose()
+}
+
+/// Sets `has_begun` before the cluster is changed.
+async fn restore(
+    arguments: &RestoreArguments,
+    restore: Restore<'_>,
+    display: &Display,
+    has_begun: &Cell<bool>,
+) -> Result<Exit, Failure> {
+    let change = &arguments.change;
     let prepared = ringfort_backup::prepare(restore).await?;
     display.clear();
     check_missing_data(&prepared, arguments.partial || arguments.resume)?;
@@ -110,16 +133,12 @@ async fn restore(
         ));
     }
     let may_evict = warn_of_eviction(&change.connection.client()?).await;
-    if (arguments.replace || may_evict) && !arguments.resume || change.dry_run {
-        let (what, asked) = (plan(&prepared, arguments.replace), change.clone());
-        // The question waits on another thread, so that a signal can end it.
-        let decision = tokio::task::spawn_blocking(move || confirm::decide(&what, &asked));
-        if let Decision::Stop(exit) = decision.await.map_err(Failure::not_done)?? {
-            if change.connection.output == Format::Json && change.dry_run {
-                output::print_answer(&document(&prepared, true));
-            }
-            return Ok(exit);
+    let asks = (arguments.replace || may_evict) && !arguments.resume || change.dry_run;
+    if asks && let Decision::Stop(exit) = ask(plan(&prepared, arguments.replace), change).await? {
+        if change.connection.output == Format::Json && change.dry_run {
+            output::print_answer(&document(&prepared, true));
         }
+        return Ok(exit);
     }
     has_begun.set(true);
     write(prepared, change.connection.output, display).await
@@ -189,20 +208,6 @@ fn check_missing_data(prepared: &Prepared<'_>, is_accepted: bool) -> Result<(), 
         output::say(&format!("warning: {missing}"));
     }
     Ok(())
-}
-
-/// Returns whether the restore may evict keys. The check of the free space counts evictable keys as free, because a cache is always full.
-async fn warn_of_eviction(client: &Client) -> bool {
-    match client.document::<ClusterReport>("/v1/cluster/nodes").await {
-        Ok(cluster) if cluster.nodes.iter().all(|node| node.evicts != Some(true)) => return false,
-        Ok(_) => output::say(
-            "warning: this cluster evicts keys when it is full. The restore may evict any key with a time to live, including keys outside its range and keys that it has restored",
-        ),
-        Err(error) => output::say(&format!(
-            "warning: it is unknown whether the restore may evict keys: {error}"
-        )),
-    }
-    true
 }
 
 /// Completes the sentence "This will …".

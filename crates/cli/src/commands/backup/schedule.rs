@@ -13,14 +13,15 @@ use crate::output::{self, Format, span};
 
 pub(super) async fn run(arguments: &ScheduleArguments) -> Result<Exit, Failure> {
     let &ScheduleArguments { every, start, keep, continuous, on, off, no_exclude, .. } = arguments;
-    let ScheduleArguments { exclude, connection, .. } = arguments;
+    let ScheduleArguments { exclude, exclude_redis, connection, .. } = arguments;
+    let exclude = [&exclude[..], exclude_redis].concat();
     let update = ScheduleUpdate {
         enabled: (on || off).then_some(on),
         every_ms: every.map(|every| u64::try_from(every.as_millis()).unwrap_or(u64::MAX)),
         start_ms: start,
         keep,
         continuous,
-        exclude: (no_exclude || !exclude.is_empty()).then(|| exclude.clone()),
+        exclude: (no_exclude || !exclude.is_empty()).then_some(exclude),
     };
     update.applied_to(None).check().map_err(Failure::usage)?;
     let mut record: BackupsView =

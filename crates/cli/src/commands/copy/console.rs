@@ -36,6 +36,11 @@ impl Console {
         Ok((Rc::clone(&console), Cluster::new(client, console, retries.retry_for)))
     }
 
+    /// A console for work that makes no call to a cluster.
+    pub(crate) fn without_cluster(format: Format) -> Self {
+        Self { format, request_timeout: Duration::ZERO, bar: RefCell::new(ProgressBar::hidden()) }
+    }
+
     /// The number of keys that the present pass has done.
     pub(super) fn position(&self) -> u64 {
         self.bar.borrow().position()

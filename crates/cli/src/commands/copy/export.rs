@@ -23,7 +23,7 @@ pub(crate) async fn run(arguments: ExportArguments) -> Result<Exit, Failure> {
     let security = &arguments.connection.access()?.security;
     let export = Export {
         cluster,
-        prefix: arguments.prefix.unwrap_or_default().into_vec().into(),
+        prefix: arguments.prefix.or(arguments.redis).unwrap_or_default().into_vec().into(),
         format: arguments.format.map_or_else(|| format_of(path), |choice| choice.0),
         is_partial: arguments.partial,
         is_anonymous: security.credentials.is_none() && security.tls.is_none(),

@@ -1,7 +1,7 @@
-//! `ringfort redis import` and `export`. [`ringfort_import::redis`] does the work.
+//! `ringfort redis check`, `import` and `export`. [`ringfort_import::redis`] does the work.
 
 mod follow;
-mod report;
+pub(super) mod report;
 
 use std::path::Path;
 
@@ -11,17 +11,21 @@ use ringfort_import::redis::{self, Address, Credentials, Direction, Options, Tra
 use self::follow::Following;
 use super::copy::console::{Console, failure};
 use crate::access::secret;
-use crate::arguments::redis::{CredentialFiles, RedisCommand, TransferArguments};
+use crate::arguments::redis::{
+    CheckArguments, CredentialFiles, ExportArguments, ImportArguments, RedisCommand,
+    TransferArguments,
+};
 use crate::exit::{Exit, Failure};
 
 pub(crate) async fn run(command: &RedisCommand) -> Result<Exit, Failure> {
-    let (arguments, files) = match command {
-        RedisCommand::Import(import) => (&import.transfer, import.credentials()),
-        RedisCommand::Export(export) => (&export.transfer, export.credentials()),
+    let (arguments, files, options) = match command {
+        RedisCommand::Check(arguments) => return check(arguments).await,
+        RedisCommand::Import(it) => (&it.transfer, it.source.credentials(), import_options(it)),
+        RedisCommand::Export(it) => (&it.transfer, it.credentials(), export_options(it)),
     };
     let format = arguments.connection.output;
     let failed = |error| failure(error, format).in_format(format);
-    let (address, options) = options(command, arguments).map_err(failed)?;
+    let (address, options) = options.map_err(failed)?;
     let (_, cluster) = Console::connect(&arguments.connection, &arguments.retries)
         .map_err(|failure| failure.in_format(format))?;
     let transfer = async {
@@ -35,16 +39,35 @@ pub(crate) async fn run(command: &RedisCommand) -> Result<Exit, Failure> {
     Ok(report::finish(&Box::pin(transfer).await.map_err(failed)?, format))
 }
 
-fn options(
-    command: &RedisCommand,
-    arguments: &TransferArguments,
-) -> Result<(Address, Options), Error> {
-    let (direction, url, role, follows, is_only_source) = match command {
-        RedisCommand::Import(it) => {
-            (Direction::Import, &it.url, "source", it.follow, it.only_source)
-        }
-        RedisCommand::Export(it) => (Direction::Export, &it.url, "target", false, true),
+async fn check(CheckArguments { url, source, output }: &CheckArguments) -> Result<Exit, Failure> {
+    let check = async {
+        let (address, credentials) = (Address::parse(url, "source")?, read(&source.credentials())?);
+        redis::check(&address, credentials, &Console::without_cluster(*output)).await
     };
+    let check =
+        Box::pin(check).await.map_err(|error| failure(error, *output).in_format(*output))?;
+    Ok(report::finish_check(&check, *output))
+}
+
+fn import_options(import: &ImportArguments) -> Result<(Address, Options), Error> {
+    let (address, options) = options(&import.url, "source", &import.transfer, import.follow)?;
+    let only = chosen(&address, import.into, "--into")?;
+    Ok((address, Options { only, is_only_source: import.only_source, ..options }))
+}
+
+fn export_options(export: &ExportArguments) -> Result<(Address, Options), Error> {
+    let (address, options) = options(&export.url, "target", &export.transfer, false)?;
+    let only = chosen(&address, export.from, "--from")?.map(|(remote, own)| (own, remote));
+    Ok((address, Options { direction: Direction::Export, only, ..options }))
+}
+
+/// What an import and an export have in common.
+fn options(
+    url: &str,
+    role: &'static str,
+    arguments: &TransferArguments,
+    follows: bool,
+) -> Result<(Address, Options), Error> {
     let address = Address::parse(url, role)?;
     let (pattern, replaces, deletes_extra) =
         (arguments.pattern.clone(), arguments.replace, arguments.delete_extra);
@@ -54,22 +77,16 @@ fn options(
             "the URL ends with a slash, but names no database. Add the number of a database, or remove the slash to overwrite keys in all databases".into(),
         ));
     }
-    let only = match command {
-        RedisCommand::Import(import) => chosen(&address, import.into, "--into")?,
-        RedisCommand::Export(export) => {
-            chosen(&address, export.from, "--from")?.map(|(remote, own)| (own, remote))
-        }
-    };
     Ok((
         address,
         Options {
-            direction,
-            only,
+            direction: Direction::Import,
+            only: None,
             pattern,
             replaces,
             deletes_extra,
             follows,
-            is_only_source,
+            is_only_source: true,
             omits_functions: arguments.no_functions,
         },
     ))

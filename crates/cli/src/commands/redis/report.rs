@@ -1,11 +1,31 @@
-//! Prints what an import or an export has done, for people and for programs.
+//! Prints what a check has found, or what an import or an export has done, for people and for programs.
 
-use ringfort_import::redis::{Direction, Problems, Report};
+use ringfort_import::redis::{Check, Direction, Problems, Report};
+use ringfort_status::text::counted;
 use serde_json::{Map, Value, json};
 
 use crate::commands::progress::keys;
 use crate::exit::Exit;
-use crate::output::{self, Format, grouped};
+use crate::output::{self, Format, grouped, span};
+
+pub(super) fn finish_check(check: &Check, format: Format) -> Exit {
+    let period = check.uptime_seconds.map(|seconds| span(seconds.saturating_mul(1000)));
+    let summary = format!(
+        "checked {}, and {} that the server has run since its start{}: {}",
+        keys(check.keys),
+        counted(check.commands, "command"),
+        period.map_or_default(|period| format!(" {period} ago")),
+        if check.is_success() { "no problem found" } else { "not everything is known to work" }
+    );
+    match format {
+        Format::Json => output::print_answer(&json!(check)),
+        Format::Table => {
+            check.findings.iter().for_each(output::print_answer);
+            output::print_answer(&summary);
+        }
+    }
+    if check.is_success() { Exit::Done } else { Exit::No }
+}
 
 /// Prints the report of a complete transfer.
 pub(super) fn finish(report: &Report, format: Format) -> Exit {
@@ -19,6 +39,7 @@ pub(super) fn finish(report: &Report, format: Format) -> Exit {
             "kept": report.kept,
             format!("not_{verb}ed"): listed(&report.not_copied),
             "equal": report.equal,
+            "evicted": report.evicted,
             "different": listed(&report.different),
             extra: report.extra.remaining,
             "stale": report.extra.stale,
@@ -45,13 +66,14 @@ pub(super) fn say(report: &Report) {
         _ => format!(", {before}{}{after}", grouped(count)),
     };
     output::say(&format!(
-        "{verb}ed {}{}{}{}\ncompared {}: {} equal{}{}",
+        "{verb}ed {}{}{}{}\ncompared {}: {} equal{}{}{}",
         keys(report.copied),
         part("kept ", report.kept, " that existed"),
         part("left out ", left_out, ""),
         part("deleted ", report.extra.deleted, " that the source lacks"),
-        keys(report.equal + different),
+        keys(report.equal + report.evicted + different),
         grouped(report.equal),
+        part("", report.evicted, " evicted from a cache"),
         part("", different, " different"),
         part(&format!("and {target} has "), report.extra.remaining, " more"),
     ));
@@ -79,7 +101,7 @@ pub(super) fn say(report: &Report) {
     }
 }
 
-fn listed(problems: &Problems) -> Vec<Value> {
+pub(in crate::commands) fn listed(problems: &Problems) -> Vec<Value> {
     let entry = |((database, name), reason): (&(u32, Vec<u8>), &String)| {
         let mut entry = Map::from_iter([
             ("database".into(), json!(database)),

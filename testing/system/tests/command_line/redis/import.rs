@@ -1,7 +1,9 @@
 //! `ringfort redis import`, from a real Valkey.
 
 mod both_ways;
+mod check;
 mod follow;
+mod servers;
 mod situations;
 
 use std::process::Command;
@@ -26,7 +28,11 @@ struct Valkey {
 
 impl Valkey {
     fn start(shell: &Shell<'_>, options: &str) -> Self {
-        let (port, mut command) = (free_ports(1).unwrap()[0], Command::new("valkey-server"));
+        Self::start_program("valkey-server", shell, options)
+    }
+
+    fn start_program(program: &str, shell: &Shell<'_>, options: &str) -> Self {
+        let (port, mut command) = (free_ports(1).unwrap()[0], Command::new(program));
         command.args(["--bind", "127.0.0.1", "--save", "", "--port", &port.to_string()]);
         command.args(options.split_whitespace()).current_dir(shell.home);
         let process = Process::start(command, &shell.home.join(format!("{port}.log"))).unwrap();

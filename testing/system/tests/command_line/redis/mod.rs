@@ -18,6 +18,7 @@ mod long;
 mod memory;
 mod order;
 mod pubsub;
+mod restores;
 mod scripts;
 mod security;
 mod sentinel;

@@ -21,6 +21,7 @@ const OFFLINE: &[&str] = &[
     "router",
     "dev",
     "check-config",
+    "redis check",
     "backup list",
     "backup verify",
     "completions",

@@ -169,3 +169,49 @@ fn a_key_that_ringfort_has_lost_is_noticed_without_a_last_pass() {
     import.signal(Signal::INT).unwrap();
     assert_exit(&mut import, 1);
 }
+
+#[test]
+#[ignore = "needs valkey-server"]
+fn signals_that_interrupt_a_read_cause_no_new_copy() {
+    let (home, nodes) = (tempfile::tempdir().unwrap(), single());
+    let shell = Shell::new(home.path(), nodes.ports());
+    let valkey = Valkey::start(&shell, "");
+    let mut import = follow(&shell, &valkey.import(""));
+    // The import waits for a reply during the whole pause.
+    valkey.run("CLIENT PAUSE 1000");
+    std::thread::scope(|scope| {
+        let write = scope.spawn(|| valkey.run("SET last 1"));
+        let mut signals = [Signal::STOP, Signal::CONT].into_iter().cycle();
+        until("the end of the pause", || {
+            import.signal(signals.next().unwrap()).unwrap();
+            write.is_finished()
+        });
+    });
+    import.signal(Signal::CONT).unwrap();
+    import.signal(Signal::INT).unwrap();
+    assert_exit(&mut import, 0);
+    assert!(!import.log_text().contains("copies again"), "{}", import.log_text());
+    assert_eq!(Database::of(&shell, 0).call("GET last"), "$1 1");
+}
+
+#[test]
+#[ignore = "needs valkey-server"]
+fn a_cache_may_lose_keys_during_an_import_but_not_get_other_values() {
+    let (home, nodes) = (tempfile::tempdir().unwrap(), single());
+    let shell = Shell::new(home.path(), nodes.ports());
+    let (valkey, cache) = (Valkey::start(&shell, ""), Database::of(&shell, 0));
+    shell.ok("quota set pages --redis 0 --limit 1MiB --evict");
+    valkey.run(r#"EVAL "for i=1,150 do redis.call('set',i,string.rep('x',1e4)) end" 0"#);
+    let mut import = follow(&shell, &valkey.import(""));
+    import.signal(Signal::INT).unwrap();
+    assert_exit(&mut import, 0);
+    let report = shell.ok(&valkey.import(" -o json")).json();
+    let [equal, evicted] = ["equal", "evicted"].map(|it| report[it].as_u64().unwrap());
+    assert!(equal + evicted == 150 && evicted > 0, "{report}");
+
+    valkey.run("FLUSHALL\nSET page old");
+    let mut import = follow(&shell, &valkey.import(" --delete-extra"));
+    cache.call("SET page new");
+    valkey.run("SET page late");
+    assert_exit(&mut import, 1);
+}

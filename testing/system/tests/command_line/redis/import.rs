@@ -1,7 +1,9 @@
 //! `ringfort redis import`, from a real Valkey.
 
 mod both_ways;
+mod check;
 mod follow;
+mod servers;
 mod situations;
 
 use std::process::Command;
@@ -30,7 +32,11 @@ impl Valkey {
     }
 
     pub(super) fn start_in(home: &std::path::Path, options: &str) -> Self {
-        let (port, mut command) = (free_ports(1).unwrap()[0], Command::new("valkey-server"));
+        Self::start_program("valkey-server", home, options)
+    }
+
+    fn start_program(program: &str, home: &std::path::Path, options: &str) -> Self {
+        let (port, mut command) = (free_ports(1).unwrap()[0], Command::new(program));
         command.args(["--bind", "127.0.0.1", "--save", "", "--port", &port.to_string()]);
         command.args(options.split_whitespace()).current_dir(home);
         let process = Process::start(command, &home.join(format!("{port}.log"))).unwrap();

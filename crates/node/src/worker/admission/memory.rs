@@ -62,9 +62,12 @@ impl MemoryAdmission {
         self.share.growth_max
     }
 
-    /// The number of bytes that this worker may still take from the reserve for writes.
-    pub(super) fn intake_max(&self) -> u64 {
-        self.share.intake_max
+    /// Whether an overwrite that is charged `growth` bytes may take them from the reserve. A small one may use all of the reserve, because
+    /// the large requests and answers of other clients can take the rest.
+    pub(super) fn can_overwrite(&self, growth: u64) -> bool {
+        let Memory { limit, used, .. } = self.share.memory;
+        growth <= self.share.intake_max
+            || growth <= SMALL_GROWTH_BYTES.min(limit.saturating_sub(used))
     }
 
     /// Whether all data is in memory.
@@ -302,4 +305,40 @@ fn put_bytes(
         }
     }
     bytes
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: u64 = 1 << 20;
+
+    fn with_used(used: u64) -> MemoryAdmission {
+        let memory =
+            Memory { limit: 128 * MIB, used, workers: 1, holds_data: true, is_shared: false };
+        let mut admission = MemoryAdmission::default();
+        admission.measure(memory.share());
+        admission
+    }
+
+    #[test]
+    fn large_puts_leave_growth_to_small_ones() {
+        let mut admission = with_used(32 * MIB);
+        let full =
+            |of: &MemoryAdmission, growth| of.full_for(NodeNumber(0), GroupId(1), None, growth);
+        while full(&admission, 64 << 10).is_none() {
+            admission.admit(64 << 10);
+        }
+        assert_eq!(
+            [64 << 10, 200].map(|it| full(&admission, it)),
+            [Some(FullMemory::Unmeasured), None]
+        );
+        assert_eq!(full(&with_used(32 * MIB), 64 * MIB), Some(FullMemory::Own));
+    }
+
+    #[test]
+    fn only_small_overwrites_continue_up_to_the_limit() {
+        let can = |used| [200, 64 << 10].map(|growth| with_used(used * MIB).can_overwrite(growth));
+        assert_eq!([119, 127, 128].map(can), [[true, true], [true, false], [false, false]]);
+    }
 }

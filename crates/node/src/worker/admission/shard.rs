@@ -135,10 +135,9 @@ impl<'a> Shard<'a> {
         lacks_disk || memory.is_some_and(|full| full != FullMemory::Unmeasured)
     }
 
-    /// Whether an overwrite that is charged `growth` bytes can be committed although a node is full, without taking the memory that
-    /// this node needs for its own work.
+    /// Whether an overwrite that is charged `growth` bytes can be committed although a node is full.
     pub(in crate::worker) fn can_overwrite(&self, growth: u64) -> bool {
-        growth <= self.disk.memory.intake_max() && self.has_quorum_of_logs()
+        self.disk.memory.can_overwrite(growth) && self.has_quorum_of_logs()
     }
 
     /// Whether the logs of a majority of the voters take entries.

@@ -28,6 +28,7 @@ pub use backend::{
 pub use budget::{Budget, Reservation};
 pub use connection_memory::{Charge, ConnectionMemory};
 pub use grpc::{METHODS, MethodInfo, v1};
+pub use http::connection::footprint::is_multiplexed;
 pub use http::request::parse_txn_file;
 pub use http::{
     BuildInfo, ConnectionError, Hosts, HttpApi, HttpOptions, OPENAPI, ROUTES, RouteInfo, Surface,

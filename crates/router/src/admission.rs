@@ -8,6 +8,9 @@
 //! More requests at the nodes would add connections and latency, but no throughput. A request leaves the queue with at least half of
 //! its time, so that nodes do not work on requests that are about to time out.
 //!
+//! A request that shares its connection with others first waits in a queue of its own. So the hundreds of streams of one client do not
+//! stand before the only request of another.
+//!
 //! Refusals have a lower priority than admitted requests. A worker runs its ready tasks in order, and a refused client usually sends its
 //! next request at once. If all refusals were ready together, an admitted request would wait behind thousands of them at each of its steps.
 
@@ -40,6 +43,8 @@ pub(crate) struct Admission {
     held_max: usize,
     at_nodes: Semaphore,
     at_nodes_max: usize,
+    /// The multiplexed requests that are at the nodes, or wait in order.
+    multiplexed: Semaphore,
     refusing: Semaphore,
     waiting_refusals: Semaphore,
     /// The most requests that were held since the last sample.
@@ -48,7 +53,7 @@ pub(crate) struct Admission {
 }
 
 /// The place of a request at the nodes, until it is dropped.
-pub(crate) type Place<'a> = [SemaphorePermit<'a>; 2];
+pub(crate) type Place<'a> = ([SemaphorePermit<'a>; 2], Option<SemaphorePermit<'a>>);
 
 impl Admission {
     pub(crate) fn new(held_max: usize, at_nodes_max: usize) -> Self {
@@ -57,6 +62,7 @@ impl Admission {
             held_max,
             at_nodes: Semaphore::new(at_nodes_max),
             at_nodes_max,
+            multiplexed: Semaphore::new(at_nodes_max),
             refusing: Semaphore::new(REFUSING_MAX),
             waiting_refusals: Semaphore::new(WAITING_REFUSALS_MAX),
             peak: AtomicUsize::new(0),
@@ -70,9 +76,10 @@ impl Admission {
     pub(crate) async fn enter(
         &self,
         left: Duration,
+        is_multiplexed: bool,
         budget: &Budget,
     ) -> Result<Place<'_>, Refusal> {
-        let detail = match self.take_place(left).await {
+        let detail = match self.take_place(left, is_multiplexed).await {
             Ok(place) => return Ok(place),
             Err(detail) => detail,
         };
@@ -86,15 +93,25 @@ impl Admission {
         Err(Refusal::not_applied(Code::Overloaded, detail))
     }
 
-    async fn take_place(&self, left: Duration) -> Result<Place<'_>, &'static str> {
+    async fn take_place(
+        &self,
+        left: Duration,
+        is_multiplexed: bool,
+    ) -> Result<Place<'_>, &'static str> {
         let full = "the router has reached limits.inflight_requests: try again later";
         let held = self.held.try_acquire().map_err(|_| full)?;
         self.peak.fetch_max(self.pending(), Ordering::Relaxed);
-        if let Ok(place) = self.at_nodes.try_acquire() {
-            return Ok([held, place]);
+        if let Ok(turn) = is_multiplexed.then(|| self.multiplexed.try_acquire()).transpose()
+            && let Ok(place) = self.at_nodes.try_acquire()
+        {
+            return Ok(([held, place], turn));
         }
-        match tokio::time::timeout(WAIT_MAX.min(left / 2), self.at_nodes.acquire()).await {
-            Ok(Ok(place)) => Ok([held, place]),
+        let waiting = async {
+            let turn = if is_multiplexed { Some(self.multiplexed.acquire().await?) } else { None };
+            self.at_nodes.acquire().await.map(|place| ([held, place], turn))
+        };
+        match tokio::time::timeout(WAIT_MAX.min(left / 2), Box::pin(waiting)).await {
+            Ok(Ok(place)) => Ok(place),
             _ => Err("the router gets more requests than the nodes answer: try again later"),
         }
     }
@@ -127,6 +144,7 @@ impl Admission {
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
+    use std::task::Poll;
 
     use super::*;
 
@@ -136,25 +154,43 @@ mod tests {
             (Admission::new(AT_NODES_MAX + 1, AT_NODES_MAX), Duration::from_millis(100));
         let (mut places, budget) = (Vec::new(), &Budget::new(1));
         for _ in 0..AT_NODES_MAX {
-            places.push(admission.enter(left, budget).await.unwrap());
+            places.push(admission.enter(left, false, budget).await.unwrap());
         }
         let begun = tokio::time::Instant::now();
-        let (waited, beyond) =
-            tokio::join!(admission.enter(left, budget), admission.enter(left, budget));
+        let (waited, beyond) = tokio::join!(
+            admission.enter(left, false, budget),
+            admission.enter(left, false, budget)
+        );
         assert!(waited.unwrap_err().detail.contains("than the nodes answer"));
         assert!(beyond.unwrap_err().detail.contains("limits.inflight_requests"));
         assert_eq!((begun.elapsed(), admission.shed()), (left / 2, 2));
 
-        let (next, ()) = tokio::join!(admission.enter(left, budget), async { places.clear() });
+        let (next, ()) =
+            tokio::join!(admission.enter(left, false, budget), async { places.clear() });
         drop(next.unwrap());
         assert!(admission.take_peak_share() > 1.0);
         assert_eq!((admission.pending(), admission.take_peak_share()), (0, 0.0));
     }
 
     #[tokio::test(start_paused = true)]
+    async fn the_only_request_of_a_connection_passes_the_streams_that_wait() {
+        let (admission, budget) = (Admission::new(100, 1), Budget::new(1));
+        let enter = |is_multiplexed| {
+            Box::pin(admission.enter(Duration::from_secs(5), is_multiplexed, &budget))
+        };
+        let first = enter(true).await.unwrap();
+        let context = &mut std::task::Context::from_waker(std::task::Waker::noop());
+        let mut waiting = [true, true, false].map(enter);
+        assert!(waiting.iter_mut().all(|request| request.as_mut().poll(context).is_pending()));
+        drop(first);
+        let passed = waiting.each_mut().map(|request| request.as_mut().poll(context));
+        assert!(matches!(passed, [Poll::Pending, Poll::Pending, Poll::Ready(Ok(_))]));
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn only_so_many_refusals_wait() {
         let (admission, budget) = (Admission::new(0, 1), Budget::new(1));
-        let enter = || Box::pin(admission.enter(Duration::from_secs(5), &budget));
+        let enter = || Box::pin(admission.enter(Duration::from_secs(5), false, &budget));
         let mut requests = Vec::from_iter((0..WAITING_REFUSALS_MAX + 7).map(|_| enter()));
         let context = &mut std::task::Context::from_waker(std::task::Waker::noop());
         requests.retain_mut(|request| request.as_mut().poll(context).is_pending());
@@ -170,7 +206,10 @@ mod tests {
             clients.spawn(async move {
                 for _ in 0..3 {
                     assert!(
-                        admission.enter(Duration::from_secs(5), &Budget::new(1)).await.is_err()
+                        admission
+                            .enter(Duration::from_secs(5), false, &Budget::new(1))
+                            .await
+                            .is_err()
                     );
                     refused.fetch_add(1, Ordering::Relaxed);
                     tokio::task::yield_now().await;

@@ -9,7 +9,7 @@ use http::header::AUTHORIZATION;
 use http::{HeaderValue, Request, Response};
 use ringfort_api::{
     Administration, Budget, CLUSTER_FOR_ROUTERS, Keys, LocalFuture, MetricsFormat, Observation,
-    Reservation, Serving, Stream, Upstream, Watching,
+    Reservation, Serving, Stream, Upstream, Watching, is_multiplexed,
 };
 use ringfort_auth::{
     Authenticator, Caller, Change, FORWARDED_ANONYMOUS, Receipt, Token, forwarded_scope,
@@ -58,7 +58,7 @@ impl RouterBackend {
         call: impl AsyncFnOnce(&Gateway, Envelope<'_>) -> Result<T, Refusal>,
     ) -> Result<T, Refusal> {
         let WorkerState { admission, inflight, .. } = self.worker();
-        let place = admission.enter(time_left(context.deadline), inflight).await;
+        let place = admission.enter(time_left(context.deadline), is_multiplexed(), inflight).await;
         let _place = place.inspect_err(|_| self.stages.set(Stages::default()))?;
         self.call(context, call).await
     }

@@ -103,7 +103,11 @@ impl<B: Backend> Arrival<B> {
             is_finished: false,
         };
         let compression = Compression::of(&self.parts.headers);
-        let result = caught(pin!(self.answer(&access, &compression, &mut body))).await;
+        let result = self
+            .link
+            .footprint
+            .scope(caught(pin!(self.answer(&access, &compression, &mut body))))
+            .await;
         let result = result.unwrap_or_else(|panicked| Err(panicked.report(&self.request_id)));
         let refusal = result.err().map(|refusal| self.refuse(&access, refusal));
         if body.is_open() {

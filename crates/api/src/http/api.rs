@@ -183,7 +183,8 @@ pub(crate) async fn serve<B: Backend>(
         responded: None,
         is_finished: false,
     };
-    let answered = caught(pin!(api.answer(&call, &cors, &mut body))).await;
+    let answered =
+        call.link.footprint.scope(caught(pin!(api.answer(&call, &cors, &mut body)))).await;
     let reply = match answered.map(|reply| counted(&*api.backend, &progress, reply?)) {
         Ok(Ok(reply)) => reply,
         Ok(Err(refusal)) => api.refuse(&call, &notes, refusal),

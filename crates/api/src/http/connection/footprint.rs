@@ -22,6 +22,16 @@ const HTTP2_BYTES: usize = 24 << 10;
 /// A connection with at most so many streams may use the memory that is kept for new connections.
 const FEW_STREAMS: usize = 8;
 
+tokio::task_local! {
+    static IS_MULTIPLEXED: bool;
+}
+
+/// Whether the request that calls a backend has begun while its connection had other requests open.
+#[must_use]
+pub fn is_multiplexed() -> bool {
+    IS_MULTIPLEXED.try_get().unwrap_or(false)
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct Footprint {
     charge: RefCell<Charge>,
@@ -59,6 +69,16 @@ impl Footprint {
         self.charge.borrow().memory().is_short()
     }
 
+    /// Whether the worker has no memory left for connections.
+    pub(crate) fn is_memory_full(&self) -> bool {
+        self.charge.borrow().memory().is_full()
+    }
+
+    /// Runs the handler of a request, for which [`is_multiplexed`] then answers.
+    pub(crate) fn scope<F: Future>(&self, handler: F) -> impl Future<Output = F::Output> + use<F> {
+        IS_MULTIPLEXED.scope(self.streams.get() > 1, handler)
+    }
+
     /// Says that hyper has dropped the connection's buffers.
     pub(crate) fn release_buffers(&self) {
         self.input_bytes.set(0);
@@ -78,7 +98,7 @@ impl Footprint {
     pub(crate) fn check_streams(&self) -> Result<(), Refusal> {
         let lacks_memory = match self.streams.get() {
             0 | 1 => false,
-            2..=FEW_STREAMS => self.charge.borrow().memory().is_full(),
+            2..=FEW_STREAMS => self.is_memory_full(),
             _ => self.is_memory_short(),
         };
         let detail = "the memory for connections is used up: send fewer requests at once, or give the server more memory";

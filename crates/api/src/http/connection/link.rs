@@ -17,6 +17,7 @@ use super::pace::Pace;
 use super::protocols::STREAMS_MAX;
 use super::turn::Turn;
 use crate::Budget;
+use crate::budget::COUNTED_BYTES_MIN;
 
 /// Shared by a connection's stream, its driver and its requests.
 #[derive(Debug, Default)]
@@ -133,6 +134,15 @@ impl Link {
         }
         // While a request is open, what comes is its body, or waits its turn.
         self.head_begun.set(self.open_requests.get() == 0);
+    }
+
+    /// Whether a long head of HTTP/1 is arriving, although there is no memory for its buffer.
+    pub(crate) fn lacks_memory_for_head(&self) -> bool {
+        self.unanswered_bytes.get() >= COUNTED_BYTES_MIN
+            && self.open_requests.get() == 0
+            && !self.is_http2.get()
+            && self.is_too_large.get()
+            && self.footprint.is_memory_full()
     }
 
     /// Notes what an attempt to write gave.

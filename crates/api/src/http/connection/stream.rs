@@ -75,6 +75,9 @@ impl<I: AsyncRead + Unpin> AsyncRead for Stream<I> {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        if self.link.lacks_memory_for_head() {
+            return Poll::Ready(Err(io::ErrorKind::OutOfMemory.into()));
+        }
         let is_short = self.link.is_http2.get() && self.link.footprint.is_memory_short();
         // Refusals would pile up for a client that does not read.
         if is_short && self.link.write_blocked.get() {

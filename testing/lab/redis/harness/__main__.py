@@ -18,11 +18,13 @@ from . import (
     share,
     speed,
     suites,
+    tracking,
 )
 
 HELP = {
     "basic": "run Celery without the manual's settings for rolling upgrades",
     "beside": "the path of another executable, which is measured in the same rounds",
+    "connections": "the number of connections with client tracking",
     "elements": "the size of each collection",
     "engines": "the storage engines",
     "entries": "the number of keys that fit into the cache",
@@ -35,6 +37,7 @@ HELP = {
     "limit": "the limit of the cache, in MiB",
     "loads": "the rows of the tables; harness/loads.py describes most of them",
     "megabytes": "the size of the writes of the script",
+    "memory": "the memory limit of each node, in MiB",
     "patience": "the seconds after which a load ends, and the steps run on what is loaded",
     "prefork": "run Celery with its default pool, and with tasks of 100 ms",
     "queues": "the job queues",
@@ -98,6 +101,7 @@ add(long.scaling, elements=1_000_000)
 add(long.neighbours, megabytes=300)
 add(cache.hits, engines=cache.ENGINES, entries=10_000)
 add(cache.evictions, engines=cache.ENGINES, entries=50_000, rounds=3, seconds=3)
+add(tracking.tracking, connections=10_000, memory=1024, requests=2000, rounds=5)
 add(share.share, engines=cache.ENGINES, limit=256, seconds=600)
 
 options = parser.parse_args()

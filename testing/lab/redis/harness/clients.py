@@ -2,13 +2,14 @@
 
 from argparse import Namespace
 
+from . import leader_loss
 from .processes import output
 from .queues import PROGRAMS, application
 from .servers import ringfort
 
 
 def clients(options: Namespace) -> None:
-    """Test clients, caches, sessions, locks, rate limiters and a few jobs of each queue."""
+    """Test clients, caches, sessions, locks, rate limiters and job queues, some through a kill."""
     with ringfort(options.executable) as [node]:
         variables = {"REDIS_URL": node.url}
         print(
@@ -20,3 +21,4 @@ def clients(options: Namespace) -> None:
         for queue in PROGRAMS:
             with application(queue, node.port) as running:
                 print(f"{queue} has run each of {running.submitted} jobs once")
+    leader_loss.check(options.executable)

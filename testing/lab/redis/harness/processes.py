@@ -61,6 +61,10 @@ class Process:
     def resident_bytes(self) -> int:
         return int(psutil.Process(self.child.pid).memory_info().rss)
 
+    def peak_resident_bytes(self) -> int:
+        status = Path(f"/proc/{self.child.pid}/status").read_text()
+        return int(status.partition("VmHWM:")[2].split()[0]) << 10
+
     def has_loaded(self, library: str) -> bool:
         return Path(library).name in Path(f"/proc/{self.child.pid}/maps").read_text()
 

@@ -18,6 +18,8 @@ PROGRAMS = {
     "sidekiq": ["ruby", "programs/on_sidekiq.rb"],
     "bullmq": ["node", "programs/on_bullmq.js"],
 }
+# The application for streaQ only produces and works.
+COMMANDS = {**PROGRAMS, "streaq": ["python", "-m", "programs.on_streaq"]}
 
 
 @dataclass
@@ -77,7 +79,7 @@ def application(
         environment["VARIANTS"] = " ".join(variants)
         processes = []
         for index, role in enumerate(["produce", "work", "work"]):
-            processes.append(Process([*PROGRAMS[queue], role], ledger / str(index), environment))
+            processes.append(Process([*COMMANDS[queue], role], ledger / str(index), environment))
             stack.callback(processes[-1].kill)
         started = Application(ledger, processes[0], processes[1:])
         try:

@@ -1,4 +1,4 @@
-"""A small application for each job queue. All four take the same arguments and variables.
+"""A small application for each job queue. All take the same arguments and variables.
 
     work       runs jobs; each job appends its number to the file `done`
     produce    enqueues each number of standard input, and appends it to `accepted` or `failed`
@@ -6,6 +6,9 @@
 
 The files are in the directory `LEDGER`. `REDIS_PORT` is the port of the server. If
 `SENTINEL_PORTS` is not empty, those Sentinels name the server instead.
+
+The programs `cache_…` read the key `price` through a local cache, without end. They append a
+value to the file `seen` when they have read that value `READS` times in a row.
 """
 
 import os

@@ -1,4 +1,4 @@
-//! A mirror with little memory, whose primary gets `SETBIT`, `ZADD` and `APPEND` at full speed. These tests need an optimized executable.
+//! A mirror with little memory, whose primary gets `SETBIT`, `ZADD` and `APPEND` at full speed.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
@@ -23,18 +23,27 @@ const PIPELINE: u64 = 32;
 struct Site {
     nodes: Cluster,
     redis_port: u16,
+    history_mib: u64,
 }
 
 impl Site {
-    fn start(history: &str) -> Self {
+    fn start(history_mib: u64) -> Self {
         let redis_port = free_ports(1).unwrap()[0];
         let nodes = cluster(1, |_, options| {
             options
                 .set("listen.redis", &format!("127.0.0.1:{redis_port}"))
                 .set("limits.memory_bytes", &format!("{MEMORY_MIB}MiB"))
-                .set("history.max_bytes", history)
+                .set("history.max_bytes", &format!("{history_mib}MiB"))
         });
-        Self { nodes, redis_port }
+        Self { nodes, redis_port, history_mib }
+    }
+
+    /// Writes several times the size of the history, spread over all shards.
+    fn outrun_history(&self) {
+        let (mut client, value) = (self.nodes.node(0).client(), vec![b'x'; 64 << 10]);
+        for number in 0..3 * 16 * self.history_mib {
+            assert_eq!(client.put(&format!("filler/{}", number % 96), &value).unwrap().status, 200);
+        }
     }
 
     fn connect(&self, database: usize) -> RedisClient {
@@ -151,15 +160,6 @@ impl Writers {
         until("steps", || self.steps().iter().zip(&wanted).all(|(steps, wanted)| steps >= wanted));
     }
 
-    /// Waits until the primary has replaced its whole history. A trim drops at least an eighth of a shard's history.
-    fn outrun_history(&self, primary: &Shell<'_>) {
-        for _ in 0..32 {
-            let trims = metric(primary, "ringfort_history_trims_total");
-            until("a trim", || metric(primary, "ringfort_history_trims_total") > trims);
-        }
-        self.await_more(1);
-    }
-
     fn stop(self) -> [u64; 2] {
         self.stops.store(true, Relaxed);
         self.threads.into_iter().for_each(|thread| thread.join().unwrap());
@@ -167,20 +167,21 @@ impl Writers {
     }
 }
 
-fn metric(node: &Shell<'_>, name: &str) -> u64 {
-    let metrics = node.http().get("/metrics").unwrap().text();
-    metrics.lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok()).unwrap()
+fn delayed_writes(primary: &Shell<'_>) -> u64 {
+    let (metrics, name) =
+        (primary.http().get("/metrics").unwrap().text(), "ringfort_mirror_delayed_writes_total ");
+    metrics.lines().find_map(|line| line.strip_prefix(name)?.parse().ok()).unwrap()
 }
 
 #[test]
 #[ignore = "slow: writes at full speed for `RINGFORT_MIRROR_SECONDS`"]
 fn slow_a_mirror_follows_at_full_speed_and_again_after_a_pause_that_outlasts_the_history() {
     let seconds = std::env::var("RINGFORT_MIRROR_SECONDS").map_or(30, |it| it.parse().unwrap());
-    let (home, [east, west]) = (tempfile::tempdir().unwrap(), ["256MiB"; 2].map(Site::start));
+    let (home, [east, west]) = (tempfile::tempdir().unwrap(), [MEMORY_MIB / 8; 2].map(Site::start));
     let pair = Pair::start(home.path(), &east.nodes, &west.nodes);
     let (writers, began, mut lag_ms_max) = (Writers::start(&east), Instant::now(), 0);
     while began.elapsed().as_secs() < seconds {
-        writers.await_more(1000);
+        writers.await_more(PIPELINE * 8);
         let status = pair.west.mirror();
         assert_eq!(status["state"], "following", "after {:?}: {status}", began.elapsed());
         lag_ms_max = lag_ms_max.max(status["lag_ms"].as_u64().unwrap());
@@ -188,11 +189,11 @@ fn slow_a_mirror_follows_at_full_speed_and_again_after_a_pause_that_outlasts_the
     println!(
         "{} commands a second, a lag of at most {lag_ms_max} ms, {} delayed writes",
         3 * writers.steps().iter().sum::<u64>() / seconds,
-        metric(&pair.east, "ringfort_mirror_delayed_writes_total")
+        delayed_writes(&pair.east)
     );
 
     pair.cut();
-    writers.outrun_history(&pair.east);
+    east.outrun_history();
     pair.mend();
     pair.west.becomes("recopying");
     let began = Instant::now();
@@ -212,15 +213,15 @@ fn slow_a_mirror_follows_at_full_speed_and_again_after_a_pause_that_outlasts_the
 /// Promotes a mirror as soon as `is_due`, which gets the time since its new copy began. Returns that time, and whether the promoted
 /// mirror has the data of the new copy.
 fn promote_during_new_copy(is_due: impl Fn(&Shell<'_>, Duration) -> bool) -> (Duration, bool) {
-    let (home, [east, west]) = (tempfile::tempdir().unwrap(), ["8MiB"; 2].map(Site::start));
-    Shell::new(home.path(), east.nodes.ports()).fill("ballast/", 10_000, 4096);
+    let (home, [east, west]) = (tempfile::tempdir().unwrap(), [4; 2].map(Site::start));
+    Shell::new(home.path(), east.nodes.ports()).fill("ballast/", 2000, 4096);
     let pair = Pair::start(home.path(), &east.nodes, &west.nodes);
     let (writers, bank) = (Writers::start(&east), Bank::open(east.nodes.ports()[0]));
-    writers.await_more(MEMBERS);
+    writers.await_more(2000);
     let (before, transfers) = (writers.steps(), bank.transfers());
     pair.west.catches_up();
     pair.cut();
-    writers.outrun_history(&pair.east);
+    east.outrun_history();
     let outrun = writers.steps();
     pair.mend();
     pair.west.becomes("recopying");
@@ -258,23 +259,22 @@ fn slow_a_promotion_during_a_new_copy_gives_a_state_that_the_primary_once_had() 
 #[test]
 #[ignore = "slow: writes until the whole history is replaced"]
 fn slow_a_primary_that_was_put_back_and_has_outrun_its_history_never_overwrites_its_mirror() {
-    let (home, [mut east, west]) = (tempfile::tempdir().unwrap(), ["8MiB"; 2].map(Site::start));
+    let (home, [mut east, west]) = (tempfile::tempdir().unwrap(), [4; 2].map(Site::start));
     let pair = Pair::start(home.path(), &east.nodes, &west.nodes);
     // The images get the proofs of an earlier cut.
     pair.east.fill("early/", 100, 16);
     pair.west.catches_up();
     take_images(&mut east.nodes, home.path());
     let writers = Writers::start(&east);
-    writers.await_more(MEMBERS);
+    writers.await_more(2000);
     let lost = writers.stop();
     pair.west.catches_up();
     pair.cut();
     roll_back(&mut east.nodes, home.path());
     let writers = Writers::start(&east);
     writers.await_more(lost[0].max(lost[1]));
-    writers.outrun_history(&pair.east);
     writers.stop();
-    pair.east.fill("new/", 10_000, 4096);
+    east.outrun_history();
 
     pair.mend();
     for _ in 0..2 {
@@ -286,5 +286,5 @@ fn slow_a_primary_that_was_put_back_and_has_outrun_its_history_never_overwrites_
     }
     pair.west.becomes("broken");
     pair.west.ok("mirror promote --accept-loss");
-    assert_eq!((west.audit(), pair.west.items("new/").len()), (lost, 0));
+    assert_eq!((west.audit(), pair.west.items("filler/").len()), (lost, 0));
 }

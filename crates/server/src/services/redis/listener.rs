@@ -96,7 +96,8 @@ pub(crate) async fn serve(
             Err(error) => tracing::warn!(%error, "other nodes cannot name this node as a Sentinel"),
         }
         tasks.spawn_local(relay::run(Rc::clone(shell)));
-        tasks.spawn_local(tracking::feeds::run(Rc::clone(shell)));
+        // The feeds outlast this function, because the last connections of other workers still need them.
+        tokio::task::spawn_local(tracking::feeds::run(Rc::clone(shell)));
         tasks.spawn_local(sentinels::collect(Rc::clone(shell)));
         tasks.spawn_local(commands::announce_losses(Rc::clone(shell)));
         tasks.spawn_local(census::run(Rc::clone(shell), Rc::clone(&service.leaders)));

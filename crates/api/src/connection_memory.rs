@@ -90,7 +90,8 @@ impl ConnectionMemory {
     }
 
     /// Counts bytes whatever the limit is.
-    pub(crate) fn charge(&self, bytes: usize) -> Charge {
+    #[must_use]
+    pub fn charge(&self, bytes: usize) -> Charge {
         self.0.bytes.fetch_add(bytes, Relaxed);
         Charge { bytes, is_of_connection: false, of: self.clone() }
     }

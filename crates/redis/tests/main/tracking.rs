@@ -1,5 +1,7 @@
 //! `CLIENT TRACKING` on a database in memory, whose history the test hands to the feeds.
 
+#![allow(clippy::unwrap_used)]
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

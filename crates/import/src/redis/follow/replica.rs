@@ -243,10 +243,10 @@ impl<'a> Replica<'a> {
         for (written, result) in writes.iter().zip(results) {
             let name = &written.0.name;
             let (old, new) = (self.ledger.get(name), Mark::of(written));
-            self.ledger.set(name, result.map(|_| new));
+            self.ledger.set(name, result.map(|_| new.clone()));
             match result {
                 // The source has not changed, but a cache had evicted the copy.
-                Some(_) if old.is_some_and(|old| old.is_same(new)) => {}
+                Some(_) if old.is_some_and(|old| old.is_same(&new)) => {}
                 Some(_) => self.activity.handle_change(name),
                 None => alone.push(name.clone()),
             }

@@ -28,10 +28,10 @@ def check(executable: str) -> None:
         follower, victim, successor = nodes
         output(follower.command("cluster set leader_zones=1,2"))
         await_health(nodes)
-        wait_until("node 1 to lead", lambda: leader(nodes) is victim)
         wait_until("Redis 7.4", lambda: all(is_upgraded(node) for node in nodes))
         change_price = checks.enter_context(local_caches(follower, successor))
         jobs = checks.enter_context(streaq_jobs(successor))
+        wait_until("node 1 to lead", lambda: leader(nodes) is victim)
         checks.enter_context(huey_locks(successor))
         assert leader(nodes) is victim
         jobs.submit(100)

@@ -17,6 +17,7 @@ from .servers import HOST, Server, leader, ringfort, valkey
 
 # Each connection tracks this many keys of its own, and one key that all connections share.
 OWN_KEYS = 10
+READS_AT_ONCE = 100
 TIMEOUT_SECONDS = 60
 
 
@@ -54,7 +55,7 @@ def measure(writer: Server, server: Server, options: Namespace) -> list[str | fl
         for index in range(options.connections):
             readers.append(stack.enter_context(connect(server)))
             keys = " ".join(f"{index}:{key}" for key in range(OWN_KEYS))
-            call(readers[-1], f"HELLO 3\r\nCLIENT TRACKING ON\r\nMGET {keys}")
+            call(readers[-1:], f"HELLO 3\r\nCLIENT TRACKING ON\r\nMGET {keys}")
         own, shared = [], []
         for index in random.Random(0).choices(range(len(readers)), k=options.requests):
             own += delays(writing, f"{index}:0", [readers[index]])
@@ -67,9 +68,10 @@ def measure(writer: Server, server: Server, options: Namespace) -> list[str | fl
 def delays(writing: socket.socket, key: str, readers: Sequence[socket.socket]) -> list[float]:
     """The seconds from sending a write until its invalidation has arrived, for each reader."""
     times: list[float] = []
+    for first in range(0, len(readers), READS_AT_ONCE):
+        call(readers[first : first + READS_AT_ONCE], f"GET {key}")
     with select.epoll() as arrivals:
         for reader in readers:
-            call(reader, f"GET {key}")
             arrivals.register(reader, select.EPOLLIN | select.EPOLLONESHOT)
         began = time.perf_counter()
         writing.sendall(f"SET {key} value\r\n".encode())
@@ -88,10 +90,12 @@ def connect(server: Server) -> socket.socket:
     return socket.create_connection((HOST, server.port), TIMEOUT_SECONDS)
 
 
-def call(connection: socket.socket, commands: str) -> None:
-    connection.sendall(f"{commands}\r\nPING\r\n".encode())
-    replies = receive(connection, "+PONG\r\n")
-    assert "\n-" not in f"\n{replies}", replies
+def call(connections: Sequence[socket.socket], commands: str) -> None:
+    for connection in connections:
+        connection.sendall(f"{commands}\r\nPING\r\n".encode())
+    for connection in connections:
+        replies = receive(connection, "+PONG\r\n")
+        assert "\n-" not in f"\n{replies}", replies
 
 
 def receive(connection: socket.socket, end: str) -> str:

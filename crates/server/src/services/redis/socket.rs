@@ -2,7 +2,7 @@
 
 use std::future::poll_fn;
 use std::io::{self, ErrorKind};
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -15,7 +15,7 @@ use ringfort_listener::log_throttle::LogThrottle;
 use ringfort_redis::connection::Connection;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::{Mutex, OwnedMutexGuard};
-use tokio::task::unconstrained;
+use tokio::task::{consume_budget, unconstrained};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::io::poll_read_buf;
 
@@ -210,16 +210,45 @@ impl Socket {
         }
         self.count_arrived(connection, 0);
         let mut output = std::mem::take(connection.output());
-        let (mut rest, mut has_ended) = (&output[..], false);
-        let writer = Rc::clone(&self.writer);
-        let (mut writer, mut stalled) = (writer.lock().await, Duration::ZERO);
+        let (mut rest, bytes, shared) = (&output[..], output.len(), Rc::clone(&self.writer));
+        consume_budget().await;
+        let mut writer = match shared.try_lock() {
+            Ok(writer) => writer,
+            // Invalidations have filled the socket.
+            Err(_) => self.read_during(connection, bytes, Box::pin(shared.lock())).await?,
+        };
         // The socket usually takes everything at once, and then no timer is needed.
         if let Some(written) = writer.write(rest).now_or_never() {
             rest = &rest[written?..];
         }
-        let _unread =
-            (!rest.is_empty()).then(|| self.overdraft.replies.reserve_anyway(output.len()));
         while !rest.is_empty() {
+            match self.read_during(connection, bytes, pin!(writer.write(rest))).await?? {
+                0 => return Err(ErrorKind::WriteZero.into()),
+                written => rest = &rest[written..],
+            }
+        }
+        match writer.flush().now_or_never() {
+            Some(flushed) => flushed?,
+            None => self.read_during(connection, bytes, pin!(writer.flush())).await??,
+        }
+        if output.capacity() <= KEPT_OUTPUT_BYTES {
+            output.clear();
+            *connection.output() = output;
+        }
+        self.count_arrived(connection, 0);
+        Ok(())
+    }
+
+    /// Buffers input during a step that waits until the client reads. The connection holds so many bytes of output meanwhile.
+    async fn read_during<T>(
+        &mut self,
+        connection: &mut Connection,
+        output_bytes: usize,
+        mut step: impl Future<Output = T> + Unpin,
+    ) -> io::Result<T> {
+        let _unread = self.overdraft.replies.reserve_anyway(output_bytes);
+        let (mut has_ended, mut stalled) = (false, Duration::ZERO);
+        loop {
             let is_large = connection.input().len() >= LARGE_PIPELINE_BYTES;
             let spared = READ_BYTES_MAX + if is_large { self.limit / 4 } else { 0 };
             let has_room = self.budget.free_bytes() > spared;
@@ -232,14 +261,11 @@ impl Socket {
             };
             tokio::select! {
                 biased;
-                written = writer.write(rest) => match written? {
-                    0 => return Err(ErrorKind::WriteZero.into()),
-                    written => (rest, stalled) = (&rest[written..], Duration::ZERO),
-                },
+                result = &mut step => return Ok(result),
                 read = read_ahead, if may_read => {
                     // The next read reports the end again.
                     (has_ended, stalled) = (read? == 0, Duration::ZERO);
-                    self.count_arrived(connection, output.len());
+                    self.count_arrived(connection, output_bytes);
                 }
                 () = sleep(SHORTEST_STALL_TIME) => {
                     stalled += SHORTEST_STALL_TIME;
@@ -256,16 +282,6 @@ impl Socket {
                 }
             }
         }
-        match writer.flush().now_or_never() {
-            Some(flushed) => flushed?,
-            None => timeout(STALL_TIME, writer.flush()).await??,
-        }
-        if output.capacity() <= KEPT_OUTPUT_BYTES {
-            output.clear();
-            *connection.output() = output;
-        }
-        self.count_arrived(connection, 0);
-        Ok(())
     }
 
     /// Whether the replies of other connections have overdrawn the budget so far that no further write should be sent. The reply to a write must be kept.
@@ -452,6 +468,33 @@ mod tests {
         let pause = Duration::from_secs(1);
         assert_eq!(closed_after(LARGE_BYTES / 4, pause, true).await, None);
         assert_eq!(closed_after(1, pause, false).await, None);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_pipeline_is_read_while_invalidations_or_a_flush_wait_for_the_client() {
+        const SOCKET_BYTES: usize = 64;
+        let reply = [b'r'; 2 * SOCKET_BYTES];
+        for has_invalidations in [true, false] {
+            let (_, mut socket, mut connection) =
+                connect(&Budget::new(LIMIT), &Overdraft::default());
+            let (mut client, node) = tokio::io::duplex(SOCKET_BYTES);
+            let (reader, writer) = tokio::io::split(node);
+            // As with TLS, only the flush finds the socket full.
+            let writer: Writer = Box::new(tokio::io::BufWriter::new(writer));
+            let shared = Rc::new(Mutex::new(writer));
+            socket.reader = Box::new(reader);
+            socket.writer = Rc::clone(&shared);
+            connection.output().extend(reply);
+            let invalidating = shared.try_lock().ok().filter(|_| has_invalidations);
+            let conversation = async {
+                client.write_all(echo(1000).as_bytes()).await?;
+                drop(invalidating);
+                client.read_exact(&mut [0; 2 * SOCKET_BYTES]).await
+            };
+            let both = async { tokio::try_join!(socket.write(&mut connection), conversation) };
+            let ((), read) = timeout(STALL_TIME / 2, both).await.unwrap().unwrap();
+            assert_eq!(read, reply.len());
+        }
     }
 
     #[tokio::test(start_paused = true)]

@@ -135,6 +135,17 @@ fn an_invalidation_waits_for_the_end_of_a_large_reply_and_delays_no_writer() -> 
 }
 
 #[test]
+fn a_client_may_send_a_whole_pipeline_before_it_reads_its_invalidations() -> Result<()> {
+    let (_server, port) = start(|options| options)?;
+    let mut client = tracking(port, "ON BCAST")?;
+    let value = "v".repeat(8000);
+    let commands = (0..2000).map(|it| RedisClient::encode(&format!("SET {it:01000} {value}")));
+    client.send(&String::from_iter(commands))?;
+    assert_eq!(pushes(&mut client)?.iter().filter(|it| *it == "+OK").count(), 2000);
+    Ok(())
+}
+
+#[test]
 fn a_write_through_another_node_invalidates_and_a_node_without_a_majority_invalidates_everything()
 -> Result<()> {
     let (mut cluster, ports) = start_three()?;

@@ -2,6 +2,7 @@
 
 use std::future::poll_fn;
 use std::io;
+use std::pin::pin;
 use std::task::Poll;
 use std::time::Duration;
 
@@ -52,8 +53,15 @@ async fn send(shell: &impl HasRedis, client: &Client, writer: &SharedWriter) -> 
         match writer.filter(|_| !has_mailbox) {
             _ if piece.is_empty() => {}
             Some(mut writer) => {
-                let writing = async { writer.write_all(&piece).await.and(writer.flush().await) };
-                timeout(STALL_TIME, writing).await??;
+                let mut writing =
+                    pin!(async { writer.write_all(&piece).await.and(writer.flush().await) });
+                loop {
+                    match timeout(STALL_TIME, &mut writing).await {
+                        // The client may still be sending its pipeline. The reply that waits has its own time limit.
+                        Err(_) if client.has_open_reply.get() => {}
+                        written => break written??,
+                    }
+                }
             }
             None => broker.subscribers().post_replies(client.id, piece, shell.budget()),
         }

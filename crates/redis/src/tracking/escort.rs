@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ringfort_request::redis::{Ending, Program, RedisAnswer, RedisRequest, keys};
+use ringfort_request::redis::{Ending, Grants, Program, RedisAnswer, RedisRequest, keys};
 use ringfort_types::Monotonic;
 
 use super::feed::Feed;
@@ -38,6 +38,8 @@ pub struct Escort {
 struct Reads {
     database: u32,
     began: u64,
+    /// The grants with which the request ran.
+    grants: Option<Grants>,
     /// `None`: a script has read unknown keys.
     keys: Option<Vec<Bytes>>,
 }
@@ -113,7 +115,8 @@ impl Escort {
             && request.database != keys::LIBRARIES
         {
             let keys = read_keys(connection, request, answer);
-            let reads = Reads { database: request.database, began, keys };
+            let grants = request.grants.clone();
+            let reads = Reads { database: request.database, began, grants, keys };
             self.reads = reads.keys.as_ref().is_none_or(|it| !it.is_empty()).then(|| reads.into());
         }
         let mut barrier = answer.and_then(|answer| tracker.barrier(request, answer));
@@ -130,11 +133,15 @@ impl Escort {
 
     /// Tracks the keys of the last answer. No mail can overtake its replies any more.
     pub fn track(&mut self, tracker: &mut Tracker) {
-        let Some(Reads { database, began, keys }) = self.reads.take().map(|it| *it) else { return };
+        let Some(Reads { database, began, grants, keys }) = self.reads.take().map(|it| *it) else {
+            return;
+        };
         let Some(member) = tracker.table.members.get(&self.id).filter(|it| it.receiver.is_some())
         else {
             return;
         };
+        // After a change of the grants, a reply may have a key of which the connection can no longer hear.
+        let keys = keys.filter(|_| member.client.grants == grants);
         let Some(mut keys) = keys else { return tracker.table.invalidate_all(self.id) };
         keys.retain(|key| member.client.may_read(key));
         let feed = tracker.feeds.get(&database).filter(|(_, users)| users.contains(&self.id));

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ringfort_redis::connection::{Action, Connection, Sessions};
+use ringfort_redis::connection::{Action, Client, Connection, Sessions};
 use ringfort_redis::testing::Server;
 use ringfort_redis::tracking::{Escort, FeedRead, Hearing, Options, SILENCE_MAX, Tracker};
 use ringfort_redis::{Admission, Moment, Protocol, Reply, Round};
@@ -334,6 +334,17 @@ fn a_connection_hears_only_of_keys_that_its_user_may_read() {
     assert_eq!(node.mail(1), "_");
     node.call(1, "PING");
     assert_eq!(node.mail(1), "_");
+}
+
+#[test]
+fn a_read_that_is_under_way_when_its_permission_ends_is_invalidated() {
+    let mut node = Node::new(&["ON"]);
+    node.call_with(0, "GET secret", |node, request| {
+        let revoked = Client { grants: Some(Grants::default()), ..Client::default() };
+        assert!(!node.tracker.update(0, &revoked));
+        node.server.execute(request)
+    });
+    assert_eq!(node.mail(0), "_");
 }
 
 #[test]

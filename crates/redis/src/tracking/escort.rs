@@ -21,7 +21,8 @@ use crate::commands;
 use crate::connection::Connection;
 use crate::guard::TrackingGuard;
 
-/// A write waits at most this long for the turns of connections, so that a worker that hangs stops no other worker.
+/// A write waits at most this long for the turns of connections, and later writes do not wait for those turns again. So a worker that
+/// hangs stops no other worker.
 const TURNS_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// The state of one connection's request.
@@ -215,8 +216,11 @@ impl Tracker {
         if let Some((id, written)) = barrier.own.take() {
             self.table.end_write(id, &written);
         }
-        let turns = &self.table.turns;
+        let turns = &mut self.table.turns;
         let (last, until) = *barrier.turns.get_or_insert((turns.last, now + TURNS_TIME_MAX));
-        feed.is_none() || now >= until || turns.open.first().is_none_or(|first| *first > last)
+        if now >= until {
+            turns.open = turns.open.split_off(&(last + 1));
+        }
+        feed.is_none() || turns.open.first().is_none_or(|first| *first > last)
     }
 }

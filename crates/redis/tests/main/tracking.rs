@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use ringfort_redis::connection::{Action, Client, Connection, Sessions};
@@ -234,6 +235,24 @@ fn a_write_waits_for_the_feed_and_for_the_turns_only_if_its_keys_are_tracked() {
             answer
         });
     }
+}
+
+#[test]
+fn a_connection_that_misses_its_turn_delays_the_writes_only_once() {
+    let mut node = Node::new(&["ON", "OFF"]);
+    node.call(0, "GET a");
+    for (command, waits) in [("SET a 1", true), ("SET other 1", false)] {
+        node.call_with(1, command, |node, request| {
+            let answer = node.record(|it| it.execute(request));
+            let mut barrier = node.tracker.barrier(request, &answer).unwrap();
+            node.feed();
+            assert_eq!(node.tracker.passes(node.now, &mut barrier), !waits, "{command}");
+            node.now = node.now + Duration::from_secs(1);
+            assert!(node.tracker.passes(node.now, &mut barrier));
+            answer
+        });
+    }
+    assert_eq!(node.mail(0), "a");
 }
 
 #[cfg(feature = "lua")]

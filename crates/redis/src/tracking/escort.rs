@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ringfort_request::redis::{Ending, Program, RedisAnswer, RedisRequest, keys};
+use ringfort_request::redis::{Ending, Grants, Program, RedisAnswer, RedisRequest, keys};
 use ringfort_types::Monotonic;
 
 use super::feed::Feed;
@@ -21,7 +21,8 @@ use crate::commands;
 use crate::connection::Connection;
 use crate::guard::TrackingGuard;
 
-/// A write waits at most this long for the turns of connections, so that a worker that hangs stops no other worker.
+/// A write waits at most this long for the turns of connections, and later writes do not wait for those turns again. So a worker that
+/// hangs stops no other worker.
 const TURNS_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// The state of one connection's request.
@@ -38,6 +39,8 @@ pub struct Escort {
 struct Reads {
     database: u32,
     began: u64,
+    /// The grants with which the request ran.
+    grants: Option<Grants>,
     /// `None`: a script has read unknown keys.
     keys: Option<Vec<Bytes>>,
 }
@@ -113,7 +116,8 @@ impl Escort {
             && request.database != keys::LIBRARIES
         {
             let keys = read_keys(connection, request, answer);
-            let reads = Reads { database: request.database, began, keys };
+            let grants = request.grants.clone();
+            let reads = Reads { database: request.database, began, grants, keys };
             self.reads = reads.keys.as_ref().is_none_or(|it| !it.is_empty()).then(|| reads.into());
         }
         let mut barrier = answer.and_then(|answer| tracker.barrier(request, answer));
@@ -130,11 +134,15 @@ impl Escort {
 
     /// Tracks the keys of the last answer. No mail can overtake its replies any more.
     pub fn track(&mut self, tracker: &mut Tracker) {
-        let Some(Reads { database, began, keys }) = self.reads.take().map(|it| *it) else { return };
+        let Some(Reads { database, began, grants, keys }) = self.reads.take().map(|it| *it) else {
+            return;
+        };
         let Some(member) = tracker.table.members.get(&self.id).filter(|it| it.receiver.is_some())
         else {
             return;
         };
+        // After a change of the grants, a reply may have a key of which the connection can no longer hear.
+        let keys = keys.filter(|_| member.client.grants == grants);
         let Some(mut keys) = keys else { return tracker.table.invalidate_all(self.id) };
         keys.retain(|key| member.client.may_read(key));
         let feed = tracker.feeds.get(&database).filter(|(_, users)| users.contains(&self.id));
@@ -208,8 +216,11 @@ impl Tracker {
         if let Some((id, written)) = barrier.own.take() {
             self.table.end_write(id, &written);
         }
-        let turns = &self.table.turns;
+        let turns = &mut self.table.turns;
         let (last, until) = *barrier.turns.get_or_insert((turns.last, now + TURNS_TIME_MAX));
-        feed.is_none() || now >= until || turns.open.first().is_none_or(|first| *first > last)
+        if now >= until {
+            turns.open = turns.open.split_off(&(last + 1));
+        }
+        feed.is_none() || turns.open.first().is_none_or(|first| *first > last)
     }
 }

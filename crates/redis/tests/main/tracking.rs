@@ -4,9 +4,10 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
-use ringfort_redis::connection::{Action, Connection, Sessions};
+use ringfort_redis::connection::{Action, Client, Connection, Sessions};
 use ringfort_redis::testing::Server;
 use ringfort_redis::tracking::{Escort, FeedRead, Hearing, Options, SILENCE_MAX, Tracker};
 use ringfort_redis::{Admission, Moment, Protocol, Reply, Round};
@@ -236,6 +237,24 @@ fn a_write_waits_for_the_feed_and_for_the_turns_only_if_its_keys_are_tracked() {
     }
 }
 
+#[test]
+fn a_connection_that_misses_its_turn_delays_the_writes_only_once() {
+    let mut node = Node::new(&["ON", "OFF"]);
+    node.call(0, "GET a");
+    for (command, waits) in [("SET a 1", true), ("SET other 1", false)] {
+        node.call_with(1, command, |node, request| {
+            let answer = node.record(|it| it.execute(request));
+            let mut barrier = node.tracker.barrier(request, &answer).unwrap();
+            node.feed();
+            assert_eq!(node.tracker.passes(node.now, &mut barrier), !waits, "{command}");
+            node.now = node.now + Duration::from_secs(1);
+            assert!(node.tracker.passes(node.now, &mut barrier));
+            answer
+        });
+    }
+    assert_eq!(node.mail(0), "a");
+}
+
 #[cfg(feature = "lua")]
 #[test]
 fn the_keys_that_a_script_reads_are_tracked_also_in_a_long_program() {
@@ -334,6 +353,17 @@ fn a_connection_hears_only_of_keys_that_its_user_may_read() {
     assert_eq!(node.mail(1), "_");
     node.call(1, "PING");
     assert_eq!(node.mail(1), "_");
+}
+
+#[test]
+fn a_read_that_is_under_way_when_its_permission_ends_is_invalidated() {
+    let mut node = Node::new(&["ON"]);
+    node.call_with(0, "GET secret", |node, request| {
+        let revoked = Client { grants: Some(Grants::default()), ..Client::default() };
+        assert!(!node.tracker.update(0, &revoked));
+        node.server.execute(request)
+    });
+    assert_eq!(node.mail(0), "_");
 }
 
 #[test]

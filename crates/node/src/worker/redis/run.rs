@@ -133,8 +133,7 @@ impl<'a> Runner<'a> {
     /// Sweeps, writes journals back and removes expired fields, before any request runs. Returns the size of the sweeper's deletions.
     pub(super) fn sweep(&mut self, orphans: &mut Orphans, (due, reaping): Chores<'_, '_>) -> Size {
         let blocking_reads = (orphans.fruitless_fetches >= FETCHES_MAX).then_some(SWEEP_READS);
-        let reading =
-            Reading { is_round: false, blocking_reads, sees_locks: true, sees_removals: true };
+        let reading = guarded(false, blocking_reads);
         let (begun, before) = (self.engine.reads_begun(), (orphans.count(), orphans.walk.clone()));
         let mut store = self.replica.redis_reader(self.engine, self.now, reading);
         // An expired key keeps its pages until the key is removed, because the key's deadline is later in a mirror and in its backups.
@@ -165,8 +164,7 @@ impl<'a> Runner<'a> {
         let requests = || queue.iter().take(WARMED_REQUESTS).map(|waiting| &*waiting.request);
         let sessions = requests().map(|request| SessionId(request.session));
         self.replica.state().warm_sessions(self.engine, sessions);
-        let reading =
-            Reading { is_round: true, blocking_reads: None, sees_locks: true, sees_removals: true };
+        let reading = guarded(true, None);
         warm_requests(&mut self.replica.redis_reader(self.engine, self.now, reading), requests());
     }
 
@@ -295,8 +293,7 @@ impl<'a> Runner<'a> {
             self.long.replies.release(id);
             return Ran::Answered(RedisAnswer::default());
         };
-        let reading =
-            Reading { is_round: false, blocking_reads, sees_locks: true, sees_removals: true };
+        let reading = guarded(false, blocking_reads);
         let mut store = self.replica.redis_reader(self.engine, self.now, reading);
         let held = self.long.replies.piece(self.now, id, number);
         let piece = if held.is_some() { Ok(held) } else { store.reply_piece(id, number) };
@@ -323,12 +320,7 @@ impl<'a> Runner<'a> {
                 && !replica.state().locked_databases().contains_key(database)
                 && !replica.state().is_database_restoring(*database)
         });
-        let reading = Reading {
-            is_round: false,
-            blocking_reads: None,
-            sees_locks: true,
-            sees_removals: true,
-        };
+        let reading = guarded(false, None);
         let mut store = replica.redis_reader(self.engine, self.now, reading);
         let empty = flush::empty_databases(&mut store, request.database, databases);
         self.failure = store.failure;
@@ -387,12 +379,7 @@ impl<'a> Runner<'a> {
     fn begin_listing(&mut self, waiting: &mut Waiting, listing: long::Listing) -> Pause {
         let request = &*waiting.request;
         if self.long.may_list(request) {
-            let reading = Reading {
-                is_round: self.is_round,
-                blocking_reads: None,
-                sees_locks: true,
-                sees_removals: true,
-            };
+            let reading = guarded(self.is_round, None);
             let store = self.replica.redis_reader(self.engine, self.now, reading);
             let snapshot = match store.snapshot(listing.prefix()) {
                 Ok(snapshot) => snapshot,
@@ -452,7 +439,10 @@ impl<'a> Runner<'a> {
             }
             // A former leader cannot know that the cluster is still no primary, so the leadership is confirmed first.
             Some(_) => return Some(Ran::Paused(Pause::Tick)),
-            None if self.replica.state().is_database_restoring(request.database) => {
+            // A revocation of libraries names a database only to reach its shard.
+            None if self.replica.state().is_database_restoring(request.database)
+                && !request.library_note.as_ref().is_some_and(|note| note.revokes) =>
+            {
                 Refusal::of(Cause::Restoring)
             }
             None => return None,
@@ -597,4 +587,9 @@ impl<'a> Runner<'a> {
             });
         }
     }
+}
+
+/// A reading that sees locks and removals.
+fn guarded(is_round: bool, blocking_reads: Option<BlockingReads>) -> Reading {
+    Reading { is_round, blocking_reads, sees_locks: true, sees_removals: true }
 }

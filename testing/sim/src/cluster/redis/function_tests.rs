@@ -80,6 +80,21 @@ fn call_again(scene: &mut Scene, callers: &mut [Caller], answered: u64) -> u64 {
 }
 
 #[test]
+fn a_library_is_replaced_while_another_database_is_being_restored() {
+    let mut scene = Scene::new(0, 3, None);
+    scene.database = database_in(1);
+    assert_eq!(scene.call(0, &load(1)), "a");
+    let caller = scene.invite_trials(1, "FCALL f 0");
+    let prefix = keys::key(database_in(0), b"");
+    let claim = RestoreStep { prefix, plan: Some("p".into()), ..Default::default() };
+    let step = ShardStep::Restore(claim.into());
+    scene.answer(ShardWrite { shard: ShardId(0), step, identity: Identity::None }.into());
+    assert_eq!(scene.call(0, &load(2)), "a");
+    scene.send(caller, "FCALL f 0");
+    assert_eq!(scene.reply(caller, 5 * SECOND), Some("2".into()));
+}
+
+#[test]
 fn a_call_needs_the_shard_of_the_libraries_only_if_a_restore_may_have_changed_them() {
     assert_eq!([false, true].map(call_without_libraries), [Some("7".into()), None]);
 }

@@ -21,6 +21,9 @@ use crate::version::RedisVersion;
 const CACHE_BYTES_MAX: usize = 2 << 20;
 /// The usual time of the compiler for each byte, in nanoseconds.
 const COMPILE_WORK: usize = 50;
+/// The most time that names which were chosen to collide may add for a library, in nanoseconds. Ordinary names take none of it. The bound
+/// is wider than for a script, because libraries are large, and only a user who decides what all others run can load one.
+const LIBRARY_COLLISION_WORK_MAX: u64 = 1_000_000_000;
 const TOO_COMPLEX: Error = Error::of(
     "ERR the script has too many names, constants or functions for the time limit: pass data in ARGV, or split the script or library",
 );
@@ -47,8 +50,7 @@ pub(super) fn compiled(db: &mut Db<'_>, id: (Form, Digest), text: &[u8]) -> Resu
         // A large library must not make its call long before it is in the cache, or each call would compile it again.
         meter::spend(COMPILE_WORK * code.len().min(source::BYTES_MAX))?;
         let mut cost = survey::cost(code)?;
-        if id.0 == Form::Library {
-            // Only a user who decides what all others run can load a library, so its names are taken to be ordinary.
+        if id.0 == Form::Library && cost.collision_work <= LIBRARY_COLLISION_WORK_MAX {
             cost.work -= cost.collision_work;
         }
         // The rest of the time is for the survey, and for a new sandbox.

@@ -177,6 +177,17 @@ fn a_large_library_is_loaded_and_runs_without_becoming_long() {
 }
 
 #[test]
+fn a_library_is_refused_if_colliding_names_could_stall_the_compiler() {
+    let server = &mut Server::new(1);
+    let with_names = |count: usize| {
+        let names = Vec::from_iter((0..count).map(|name| format!("a{name}")));
+        library("a", &format!("return {{{}}}", names.join(",")))
+    };
+    assert_eq!(load(server, &with_names(7_000)), "$a");
+    assert_has(&load(server, &with_names(20_000)), "too many names");
+}
+
+#[test]
 fn a_call_leaves_nothing_in_its_library() {
     let server = &mut Server::new(1);
     load(

@@ -36,7 +36,8 @@ async fn copy_all(transfer: &Transfer, own: &mut Libraries) -> Result<(), Stop> 
         return Ok(());
     }
     let present = list(target).await?;
-    let changed = Vec::from_iter(wanted.iter().filter(|(name, it)| present.get(*name) != Some(it)));
+    let mut changed =
+        Vec::from_iter(wanted.iter().filter(|(name, it)| present.get(*name) != Some(it)));
     let is_foreign = |name: &Word| present.get(name).is_some_and(|it| own.get(name) != Some(it));
     if !transfer.options.replaces
         && let Some((name, _)) = changed.iter().find(|(name, _)| is_foreign(name))
@@ -55,9 +56,23 @@ async fn copy_all(transfer: &Transfer, own: &mut Libraries) -> Result<(), Stop> 
         }
         transfer.host().notice(&format!("the library '{}' is deleted", escape(name)));
     }
-    for (name, text) in changed {
-        target.ask::<Word>(command("FUNCTION", ("LOAD", "REPLACE", text))).await?;
-        transfer.host().notice(&format!("the library '{}' is copied", escape(name)));
+    // A library is refused until a later one has given up a function that has moved, so the loads are repeated while any succeeds.
+    while !changed.is_empty() {
+        let (count, mut failure) = (changed.len(), None);
+        for (name, text) in std::mem::take(&mut changed) {
+            if let Err(stop) =
+                target.ask::<Word>(command("FUNCTION", ("LOAD", "REPLACE", text))).await
+            {
+                failure = failure.or(Some(stop));
+                changed.push((name, text));
+            } else {
+                own.insert(name.clone(), text.clone());
+                transfer.host().notice(&format!("the library '{}' is copied", escape(name)));
+            }
+        }
+        if let Some(stop) = failure.filter(|_| changed.len() == count) {
+            return Err(stop);
+        }
     }
     *own = wanted;
     Ok(())

@@ -128,6 +128,19 @@ fn libraries_are_copied_both_ways_and_overwritten_only_when_asked() {
     valkey.run("FUNCTION FLUSH");
     shell.ok(&valkey.import("").replace("import", "export"));
     assert_eq!(RedisClient::connect(valkey.port, None).unwrap().call("FCALL f 0").unwrap(), ":2");
+
+    // The function `g` moves into a library that is loaded before its earlier one.
+    let define = |library: &str, function: &str| {
+        let code =
+            format!("redis.register_function('{function}', function() return '{library}' end)");
+        valkey.run(&format!(r##"FUNCTION LOAD REPLACE "#!lua name={library}\n{code}""##));
+    };
+    define("z", "g");
+    shell.ok(&valkey.import(""));
+    define("z", "h");
+    define("a", "g");
+    shell.ok(&valkey.import(" --replace"));
+    assert_eq!(Database::of(&shell, 0).call("FCALL g 0\nFCALL h 0"), "$1 a $1 z");
 }
 
 #[test]

@@ -272,7 +272,8 @@ fn slow_a_primary_that_was_put_back_and_has_outrun_its_history_never_overwrites_
     pair.cut();
     roll_back(&mut east.nodes, home.path());
     let writers = Writers::start(&east);
-    writers.await_more(lost[0].max(lost[1]));
+    // The history passes the positions that the mirror has, so its length does not show the rollback.
+    writers.await_more(2 * lost[0].max(lost[1]));
     writers.stop();
     east.outrun_history();
 

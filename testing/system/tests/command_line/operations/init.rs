@@ -17,8 +17,8 @@ fn names(dir: &Path) -> Vec<String> {
 
 fn start(home: &Path, id: &str) -> Process {
     let dir = home.join("cluster/nodes").join(id);
-    let line =
-        "server --config ringfort.toml --set server.workers=1 --set storage.segment_bytes=8MiB";
+    let line = "server --config ringfort.toml --set server.workers=1 --set storage.segment_bytes=8MiB \
+        --set limits.max_request_bytes=2MiB --set limits.max_value_bytes=2MiB";
     Process::start(command_in(&dir, line), &home.join(format!("{id}.log"))).unwrap()
 }
 

@@ -43,7 +43,7 @@ pub(crate) struct Admission {
     held_max: usize,
     at_nodes: Semaphore,
     at_nodes_max: usize,
-    /// The multiplexed requests that are at the nodes, or wait in order.
+    /// The multiplexed requests that are at the nodes, or wait in order. They leave a quarter of the places to others.
     multiplexed: Semaphore,
     refusing: Semaphore,
     waiting_refusals: Semaphore,
@@ -62,7 +62,7 @@ impl Admission {
             held_max,
             at_nodes: Semaphore::new(at_nodes_max),
             at_nodes_max,
-            multiplexed: Semaphore::new(at_nodes_max),
+            multiplexed: Semaphore::new(at_nodes_max - at_nodes_max / 4),
             refusing: Semaphore::new(REFUSING_MAX),
             waiting_refusals: Semaphore::new(WAITING_REFUSALS_MAX),
             peak: AtomicUsize::new(0),

@@ -236,14 +236,14 @@ fn a_cache_may_lose_keys_during_an_import_but_not_get_other_values() {
     let (home, nodes) = (tempfile::tempdir().unwrap(), single());
     let shell = Shell::new(home.path(), nodes.ports());
     let (valkey, cache) = (Valkey::start(&shell, ""), Database::of(&shell, 0));
-    shell.ok("quota set pages --redis 0 --limit 1MiB --evict");
-    valkey.run(r#"EVAL "for i=1,150 do redis.call('set',i,string.rep('x',1e4)) end" 0"#);
+    shell.ok("quota set pages --redis 0 --limit 4MiB --evict");
+    valkey.run(r#"EVAL "for i=1,600 do redis.call('set',i,string.rep('x',1e4)) end" 0"#);
     let mut import = follow(&shell, &valkey.import(""));
     import.signal(Signal::INT).unwrap();
     assert_exit(&mut import, 0);
     let report = shell.ok(&valkey.import(" -o json")).json();
     let [equal, evicted] = ["equal", "evicted"].map(|it| report[it].as_u64().unwrap());
-    assert!(equal + evicted == 150 && evicted > 0, "{report}");
+    assert!(equal + evicted == 600 && evicted > 0, "{report}");
 
     valkey.run("FLUSHALL\nSET page old");
     let mut import = follow(&shell, &valkey.import(" --delete-extra"));

@@ -17,6 +17,7 @@ mod certs;
 mod cluster;
 mod connection;
 mod copy;
+mod database;
 mod doctor;
 mod formats;
 pub(crate) mod in_place;
@@ -420,7 +421,7 @@ pub(crate) struct DelArguments {
     #[arg(long, value_name = "PREFIX")]
     pub(crate) prefix: Option<OsString>,
     /// Remove the keys of this Redis database, not atomically
-    #[arg(long, value_name = "DATABASE", value_parser = redis::prefix::<OsString>(), conflicts_with = "prefix")]
+    #[arg(long, value_name = "DATABASE", value_parser = database::prefix::<OsString>(), conflicts_with = "prefix")]
     pub(crate) redis: Option<OsString>,
     /// Remove the keys from this key on (inclusive)
     #[arg(long, value_name = "KEY")]
@@ -450,7 +451,7 @@ pub(crate) struct RangeArguments {
     #[arg(long = "prefix", value_name = "PREFIX", conflicts_with = "prefix")]
     prefix_flag: Option<OsString>,
     /// Only the keys of this Redis database
-    #[arg(long, value_name = "DATABASE", value_parser = redis::prefix::<OsString>(), conflicts_with_all = ["prefix", "prefix_flag"])]
+    #[arg(long, value_name = "DATABASE", value_parser = database::prefix::<OsString>(), conflicts_with_all = ["prefix", "prefix_flag"])]
     redis: Option<OsString>,
     /// The first key, inclusive
     #[arg(long, default_value = "", value_name = "KEY")]

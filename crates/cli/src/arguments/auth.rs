@@ -148,10 +148,10 @@ pub(crate) struct RoleArguments {
     #[arg(long, value_name = "PREFIX")]
     pub(crate) read_write: Vec<OsString>,
     /// Allow reading and writing this Redis database; repeatable
-    #[arg(long, value_name = "DATABASE", value_parser = super::redis::prefix::<OsString>())]
+    #[arg(long, value_name = "DATABASE", value_parser = super::database::prefix::<OsString>())]
     pub(crate) redis: Vec<OsString>,
     /// Allow reading this Redis database; repeatable
-    #[arg(long, value_name = "DATABASE", value_parser = super::redis::prefix::<OsString>())]
+    #[arg(long, value_name = "DATABASE", value_parser = super::database::prefix::<OsString>())]
     pub(crate) read_redis: Vec<OsString>,
     /// Accept an empty prefix, as in --read '', which stands for all keys
     #[arg(long)]

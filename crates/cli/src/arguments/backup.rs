@@ -70,7 +70,7 @@ pub(crate) struct CreateArguments {
     #[arg(long, value_name = "NAME")]
     pub(crate) exclude: Vec<String>,
     /// Leave out this Redis database, like --exclude; can be repeated
-    #[arg(long, value_name = "DATABASE", value_parser = super::redis::prefix::<String>())]
+    #[arg(long, value_name = "DATABASE", value_parser = super::database::prefix::<String>())]
     pub(crate) exclude_redis: Vec<String>,
     /// Make a backup without --key-file although the cluster or the target has encrypted backups
     #[arg(long, conflicts_with = "key_file")]
@@ -181,7 +181,7 @@ pub(crate) struct ScheduleArguments {
     #[arg(long, value_name = "NAME")]
     pub(crate) exclude: Vec<String>,
     /// Leave out this Redis database, like --exclude; can be repeated
-    #[arg(long, value_name = "DATABASE", value_parser = super::redis::prefix::<String>())]
+    #[arg(long, value_name = "DATABASE", value_parser = super::database::prefix::<String>())]
     pub(crate) exclude_redis: Vec<String>,
     /// Leave out nothing
     #[arg(long, conflicts_with_all = ["exclude", "exclude_redis"])]

@@ -42,7 +42,7 @@ pub(crate) struct ExportArguments {
     #[arg(long, value_name = "PREFIX")]
     pub(crate) prefix: Option<OsString>,
     /// Only the keys of this Redis database
-    #[arg(long, value_name = "DATABASE", value_parser = super::redis::prefix::<OsString>(), conflicts_with = "prefix")]
+    #[arg(long, value_name = "DATABASE", value_parser = super::database::prefix::<OsString>(), conflicts_with = "prefix")]
     pub(crate) redis: Option<OsString>,
     /// The format of the file [default: csv if FILE ends with .csv, otherwise jsonl]
     #[arg(long, value_enum, ignore_case = true)]

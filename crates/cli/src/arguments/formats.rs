@@ -96,7 +96,7 @@ pub(crate) struct HintArguments {
     #[arg(long, value_name = "PREFIX")]
     prefix: Option<OsString>,
     /// Store the keys in this Redis database
-    #[arg(long, value_name = "DATABASE", value_parser = super::redis::prefix::<OsString>(), conflicts_with = "prefix")]
+    #[arg(long, value_name = "DATABASE", value_parser = super::database::prefix::<OsString>(), conflicts_with = "prefix")]
     redis: Option<OsString>,
 }
 

@@ -50,7 +50,7 @@ pub(crate) struct Following {
     #[arg(long, conflicts_with = "name", required_unless_present_any = ["name", "redis"])]
     pub(crate) prefix: Option<OsString>,
     /// Use all names of this Redis database
-    #[arg(long, value_name = "DATABASE", value_parser = super::redis::prefix::<OsString>(), conflicts_with_all = ["name", "prefix"])]
+    #[arg(long, value_name = "DATABASE", value_parser = super::database::prefix::<OsString>(), conflicts_with_all = ["name", "prefix"])]
     pub(crate) redis: Option<OsString>,
     /// Where to begin: now, a token, or state (existing keys first; a channel has no state)
     #[arg(long, default_value = "now", allow_hyphen_values = true)]

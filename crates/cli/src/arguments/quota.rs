@@ -36,7 +36,7 @@ pub(crate) struct SetArguments {
     #[arg(long)]
     pub(crate) prefix: Option<String>,
     /// Cover this Redis database
-    #[arg(long, value_name = "DATABASE", value_parser = super::redis::prefix::<String>(), conflicts_with = "prefix")]
+    #[arg(long, value_name = "DATABASE", value_parser = super::database::prefix::<String>(), conflicts_with = "prefix")]
     pub(crate) redis: Option<String>,
     /// The limit for one copy of the data, such as 2GiB; none: the quota only counts
     #[arg(long, value_name = "SIZE", value_parser = limit)]

@@ -2,9 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-use clap::builder::{NonEmptyStringValueParser, TypedValueParser};
+use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
-use ringfort_request::redis::keys;
 
 use super::Connection;
 use super::copy::RetryArguments;
@@ -171,11 +170,4 @@ impl ExportArguments {
             identity: self.target_cert.as_deref().zip(self.target_key.as_deref()),
         }
     }
-}
-
-/// Reads the number of a Redis database, and gives the prefix of its keys.
-pub(super) fn prefix<T: From<String> + Clone + Send + Sync + 'static>()
--> impl TypedValueParser<Value = T> {
-    let prefix = |number: u8| String::from_utf8_lossy(&keys::key(number.into(), b"")).into_owned();
-    clap::value_parser!(u8).map(move |number| prefix(number).into())
 }

@@ -5,7 +5,7 @@ use redis::Value;
 use ringfort_redis::{Reply, command_docs};
 use ringfort_status::text::counted;
 
-use super::{Check, Severity};
+use super::findings::{Check, Severity};
 use crate::error::Error;
 use crate::redis::key::{command, parse};
 use crate::redis::server::{Remote, field};

@@ -4,7 +4,7 @@ use ringfort_request::redis::keys::Kind;
 use ringfort_status::text::{counted, grouped};
 use ringfort_types::limits::VALUE_BYTES_MAX_DEFAULT;
 
-use super::{Check, Severity};
+use super::findings::{Check, Severity};
 use crate::error::Error;
 use crate::host::Host;
 use crate::redis::key::{Element, Key, Stop, Word, runs};

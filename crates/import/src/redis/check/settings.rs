@@ -2,7 +2,7 @@
 
 pub(super) use ringfort_request::redis::Events;
 
-use super::{Check, Severity};
+use super::findings::{Check, Severity};
 use crate::cluster::Cluster;
 use crate::error::Error;
 use crate::redis::key::{Stop, command};

@@ -56,7 +56,8 @@ pub(super) fn run(arguments: &InitArguments) -> Result<Exit, Failure> {
     certificates.iter().try_for_each(issue::check)?;
 
     if !add {
-        create_dir(dir)?;
+        // The directory may exist with wider permissions, so `certs` needs its own.
+        create_dir(&dir.join("certs"))?;
         for name in [ROOT_PASSWORD, "app.password"] {
             let secret = ringfort_listener::random::u128().map_err(|error| failed(dir, &error))?;
             create(&dir.join(name), format!("{secret:032x}\n").as_bytes())?;

@@ -67,7 +67,9 @@ fn a_node_gets_only_its_own_secrets_and_an_added_node_gets_the_common_settings()
         names(&own),
         ["ca.crl", "ca.pem", "d.key", "d.pem", "ringfort.toml", "root.password"]
     );
-    for file in ["root.password", "app.password", "certs/ca.key", "nodes/d/d.key", "nodes/d"] {
+    for file in
+        ["root.password", "app.password", "certs", "certs/ca.key", "nodes/d/d.key", "nodes/d"]
+    {
         assert_eq!(dir.join(file).metadata().unwrap().permissions().mode() & 0o077, 0, "{file}");
     }
     let [root, app] = ["root", "app"]

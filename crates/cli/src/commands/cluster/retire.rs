@@ -69,6 +69,12 @@ pub(super) async fn run(arguments: &RetireArguments) -> Result<Exit, Failure> {
                 _ if now.cluster_id != cluster.cluster_id => {
                     Look::Waiting("only a node of another cluster answers".into())
                 }
+                // After a cancelled drain, the next restart of the node must not remove it.
+                Some(node) if node.replicas > 0 || node.state == NodeState::Active => {
+                    Look::Waiting(format!(
+                        "node {id} is no longer drained, so keep it running. Drain it again, or end this command"
+                    ))
+                }
                 Some(node) if !node.state.is_lost() => Look::Waiting(format!(
                     "node {id} is drained. Take {} out of your load balancers, and stop the node",
                     node.client

@@ -22,6 +22,9 @@ fn an_interrupted_retirement_continues_even_through_the_retired_node() {
         other.ok("kv put busy v");
         second.log_text().contains("stop the node")
     });
+    other.ok("cluster drain n1 --cancel");
+    until("the end of that request", || second.log_text().contains("no longer drained"));
+    other.ok("cluster drain n1 --wait --timeout 90s");
     nodes.kill(1).unwrap();
     let ended = second.wait(std::time::Duration::from_secs(90)).unwrap();
     let log = second.log_text();

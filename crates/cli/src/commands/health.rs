@@ -1,8 +1,10 @@
 //! `ringfort health`: whether one node is ready, and whether the next node may be stopped.
 
+use std::collections::BTreeMap;
+
 use futures_util::future::join_all;
 use ringfort_client::{Client, Endpoint, Error};
-use ringfort_status::health::{Health, State};
+use ringfort_status::health::{Health, State, copies};
 use ringfort_status::{ClusterReport, FailedCheck, NodeState, NodeView};
 use serde_json::json;
 
@@ -51,7 +53,8 @@ async fn wait(connection: &Connection) -> Result<Exit, Failure> {
     let look = async || look(&client).await;
     let cluster = polling::until(connection.given_timeout(), format, look).await?;
     // Such a cluster is as safe as it can get, so waiting would not help.
-    let is_tolerant = cluster.replication_factor >= 3 && cluster.nodes.len() >= 3;
+    let is_tolerant = cluster.replication_factor >= 3
+        && cluster.shards.iter().all(|shard| copies::working(&cluster, shard) >= 3);
     match format {
         Format::Json => {
             output::print_json(&json!({ "ready": true, "survives_stop": is_tolerant }))?;
@@ -74,6 +77,15 @@ async fn look(client: &Client) -> Result<Look<ClusterReport>, Error> {
         return Ok(Look::Waiting(health.summary));
     }
     let members = cluster.nodes.iter().filter(|node| node.state != NodeState::Left);
+    // One node would otherwise answer for several, as at a loopback address or behind a load balancer.
+    let mut advertised = BTreeMap::new();
+    for NodeView { id, client: address, .. } in members.clone() {
+        if let Some(other) = advertised.insert(address, id) {
+            return Ok(Look::Waiting(format!(
+                "the nodes {other} and {id} both advertise {address}, so they cannot be asked: give each its own listen.advertise_client"
+            )));
+        }
+    }
     let lacks = join_all(members.map(|node| lack(client, node, &answered_at))).await;
     Ok(lacks.into_iter().flatten().next().map_or(Look::Done(cluster), Look::Waiting))
 }

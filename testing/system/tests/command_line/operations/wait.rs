@@ -40,9 +40,16 @@ fn a_healthy_report_is_not_enough_and_one_copy_is_not_called_safe() {
     });
     let mut report = target.server.client().get("/v1/cluster").unwrap().json();
     report["nodes"][0]["client"] = json!(node.trim_start_matches("http://"));
+    let (mut shared, mut twin) = (report.clone(), report["nodes"][0].clone());
+    twin["id"] = json!("twin");
+    shared["nodes"].as_array_mut().unwrap().push(twin);
+    let shared = scripted(move |_| ("200 OK", shared.to_string()));
     let endpoint = scripted(move |_| ("200 OK", report.to_string()));
     let wait = |time| run(&["health", "--wait", "--timeout", time, "--endpoint", &endpoint]);
     wait("1s").exits(3).says("3 behind");
     is_current.store(true, SeqCst);
     wait("90s").exits(0);
+    run(&["health", "--wait", "--timeout", "1s", "--endpoint", &shared])
+        .exits(3)
+        .says("both advertise");
 }

@@ -45,6 +45,8 @@ pub(in crate::worker) struct MemoryAdmission {
     share: MemoryShare,
     /// The bytes by which this worker's shards were allowed to grow at the host's last measurement.
     measured: u64,
+    /// What is left of this worker's part of all free memory, including the reserve.
+    free: u64,
     /// What was refused since the host's last measurement.
     pub(super) report: MemoryReport,
     pub(in crate::worker) peers: PeerDiskSpace,
@@ -54,7 +56,9 @@ pub(in crate::worker) struct MemoryAdmission {
 
 impl MemoryAdmission {
     pub(in crate::worker) fn measure(&mut self, share: MemoryShare) {
+        let Memory { limit, used, workers, .. } = share.memory;
         (self.share, self.measured) = (share, share.growth_max);
+        self.free = limit.saturating_sub(used) / workers.max(1);
     }
 
     /// The number of bytes by which this worker's shards may grow.
@@ -65,9 +69,7 @@ impl MemoryAdmission {
     /// Whether an overwrite that is charged `growth` bytes may take them from the reserve. A small one may use all of the reserve, because
     /// the large requests and answers of other clients can take the rest.
     pub(super) fn can_overwrite(&self, growth: u64) -> bool {
-        let Memory { limit, used, .. } = self.share.memory;
-        growth <= self.share.intake_max
-            || growth <= SMALL_GROWTH_BYTES.min(limit.saturating_sub(used))
+        growth <= self.share.intake_max || growth <= SMALL_GROWTH_BYTES.min(self.free)
     }
 
     /// Whether all data is in memory.
@@ -120,7 +122,7 @@ impl MemoryAdmission {
     pub(in crate::worker) fn admit(&mut self, growth: u64) {
         let share = &mut self.share;
         share.memory.used = share.memory.used.saturating_add(growth);
-        for left in [&mut share.growth_max, &mut share.intake_max] {
+        for left in [&mut share.growth_max, &mut share.intake_max, &mut self.free] {
             *left = left.saturating_sub(growth);
         }
         self.peers.admit(growth);
@@ -334,6 +336,18 @@ mod tests {
             [Some(FullMemory::Unmeasured), None]
         );
         assert_eq!(full(&with_used(32 * MIB), 64 * MIB), Some(FullMemory::Own));
+    }
+
+    #[test]
+    fn the_small_overwrites_of_all_workers_stay_within_the_limit() {
+        let mut admission = with_used(124 * MIB);
+        admission.measure(Memory { workers: 4, ..admission.share.memory }.share());
+        let mut admitted = 0;
+        while admission.can_overwrite(1024) {
+            admission.admit(1024);
+            admitted += 1024;
+        }
+        assert_eq!(admitted, MIB);
     }
 
     #[test]

@@ -149,11 +149,12 @@ impl MemoryAdmission {
         if growth == 0 || group == GroupId::CATALOG {
             return None;
         }
-        let kept = if growth > SMALL_GROWTH_BYTES { self.measured / KEPT_SHARE } else { 0 };
-        let needed = growth.saturating_add(kept.min(KEPT_BYTES_MAX));
-        if needed > self.measured.max(self.share.growth_max) {
+        let Some(spare) = self.measured.max(self.share.growth_max).checked_sub(growth) else {
             return Some(FullMemory::Own);
-        }
+        };
+        // Eviction makes no further room for a put that fits, so such a put has to pass after a measurement.
+        let kept = if growth > SMALL_GROWTH_BYTES { self.measured / KEPT_SHARE } else { 0 };
+        let needed = growth + kept.min(KEPT_BYTES_MAX).min(spare / 2);
         let own = (needed > self.share.growth_max).then_some(FullMemory::Unmeasured);
         self.full_peer_for(node, group, configuration, growth).or(own)
     }
@@ -335,7 +336,8 @@ mod tests {
             [64 << 10, 200].map(|it| full(&admission, it)),
             [Some(FullMemory::Unmeasured), None]
         );
-        assert_eq!(full(&with_used(32 * MIB), 64 * MIB), Some(FullMemory::Own));
+        let largest = [64 * MIB, 64 * MIB + 1].map(|it| full(&with_used(32 * MIB), it));
+        assert_eq!(largest, [None, Some(FullMemory::Own)], "eviction stops as soon as a put fits");
     }
 
     #[test]

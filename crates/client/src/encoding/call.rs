@@ -11,6 +11,7 @@ use ringfort_retry::RetrySafety;
 use ringfort_types::request::{Consistency, Identity};
 use tokio::time::Instant;
 
+use crate::encoding::wire;
 use crate::transport::protocol::Protocol;
 
 /// Attempts with a body of this size get all of the remaining time, and a connection of their own.
@@ -92,6 +93,12 @@ impl Call {
         self.safety == RetrySafety::NotIdempotent || self.is_slow || self.is_large()
     }
 
+    /// Whether a gateway that lacks memory may refuse the response: that of a read with a caller's deadline. Its own reads, such as those
+    /// of users and of the map, have to pass under any load.
+    pub(crate) fn may_be_shed(&self) -> bool {
+        !self.safety.is_write() && (self.bounded || self.has_header(&wire::TIMEOUT))
+    }
+
     pub(crate) fn is_withdrawn(&self) -> bool {
         self.withdrawal.as_ref().is_some_and(|flag| flag.load(Ordering::Relaxed))
     }
@@ -146,4 +153,19 @@ pub(crate) fn with_limit(mut call: Call) -> Call {
             format!("{}&max_staleness={}", call.target, ringfort_types::format_duration(limit));
     }
     call
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_reads_of_callers_are_shed() {
+        let own = Call::new(Method::GET, "/v1/cluster/map".into(), RetrySafety::Read);
+        let get = Call { bounded: true, ..own.clone() };
+        let relayed = own.clone().header(wire::TIMEOUT, HeaderValue::from_static("100"));
+        let put = Call { safety: RetrySafety::Idempotent, ..get.clone() };
+        let shed = [own, get, relayed, put].each_ref().map(Call::may_be_shed);
+        assert_eq!(shed, [false, true, true, false]);
+    }
 }

@@ -262,8 +262,7 @@ impl<'a> Attempt<'a> {
         progress.has_head.store(true, Relaxed);
         let (head, body) = response.into_parts();
         let body = Limited::new(body, self.bounds.answer_bytes_max);
-        let body =
-            arrivals::receive(self.pool.arrivals(), body, !self.call.safety.is_write()).await?;
+        let body = arrivals::receive(self.pool.arrivals(), body, self.call.may_be_shed()).await?;
         Ok(self.answer(head, body))
     }
 

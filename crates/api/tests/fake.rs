@@ -69,6 +69,7 @@ pub(crate) struct Fake {
     pub(crate) observed: RefCell<Vec<Observation>>,
     pub(crate) last_context: RefCell<Option<Context>>,
     pub(crate) writes_begun: Cell<u64>,
+    pub(crate) was_multiplexed: Cell<bool>,
     /// Each of the next single writes gets one of these refusals, the last one first.
     pub(crate) refusals: RefCell<Vec<Refusal>>,
     pub(crate) last_write: RefCell<Option<Operation>>,
@@ -101,6 +102,7 @@ impl Fake {
             observed: RefCell::default(),
             last_context: RefCell::default(),
             writes_begun: Cell::new(0),
+            was_multiplexed: Cell::new(false),
             refusals: RefCell::default(),
             last_write: RefCell::default(),
             one_fits: Cell::new(false),
@@ -147,6 +149,7 @@ impl Fake {
 
     async fn begin(&self, context: &Context) -> Result<(), Refusal> {
         *self.last_context.borrow_mut() = Some(context.clone());
+        self.was_multiplexed.set(ringfort_api::is_multiplexed());
         let mood = self.mood.borrow().clone();
         match mood {
             Mood::Serve => Ok(()),

@@ -86,6 +86,20 @@ async fn start() -> (House, Stub, Pipe) {
 }
 
 #[test]
+fn requests_that_share_a_pipe_count_as_multiplexed() {
+    run(async {
+        let (house, _stub, mut pipe) = start().await;
+        for (ids, is_multiplexed) in [(1..2, false), (2..5, true)] {
+            let requests = Vec::from_iter(ids.map(|id| request(id, get_op("a"))));
+            let count = requests.len();
+            pipe.send(requests);
+            assert_eq!(pipe.codes(count).await, vec![Code::Ok; count]);
+            assert_eq!(house.fake.was_multiplexed.get(), is_multiplexed);
+        }
+    });
+}
+
+#[test]
 fn each_request_has_its_own_result() {
     run(async {
         let (house, _stub, mut pipe) = start().await;

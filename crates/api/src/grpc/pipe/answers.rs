@@ -86,6 +86,10 @@ impl Answers {
         Some(reservation)
     }
 
+    pub(super) fn has_several_open(&self) -> bool {
+        self.state.borrow().open > 1
+    }
+
     /// Counts a request as open that is refused at once.
     pub(super) fn open_refused(&self) {
         self.state.borrow_mut().open += 1;

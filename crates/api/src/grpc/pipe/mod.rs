@@ -29,6 +29,7 @@ use super::call::Call;
 use super::fields::invalid;
 use super::inbox::Inbox;
 use super::v1;
+use crate::http::connection::footprint::IS_MULTIPLEXED;
 use crate::http::connection::link::{Link, closing};
 use crate::{Backend, HttpApi};
 use answers::Answers;
@@ -111,7 +112,8 @@ async fn read<B: Backend>(pipe: &Rc<Pipe<B>>, inbox: &mut Inbox<'_, B>) -> Resul
                 pipe.answers.open_refused();
                 serving.await;
             } else {
-                tokio::task::spawn_local(serving);
+                let is_multiplexed = pipe.answers.has_several_open();
+                tokio::task::spawn_local(IS_MULTIPLEXED.scope(is_multiplexed, serving));
             }
         }
     }

@@ -23,7 +23,7 @@ const HTTP2_BYTES: usize = 24 << 10;
 const FEW_STREAMS: usize = 8;
 
 tokio::task_local! {
-    static IS_MULTIPLEXED: bool;
+    pub(crate) static IS_MULTIPLEXED: bool;
 }
 
 /// Whether the request that calls a backend has begun while its connection had other requests open.

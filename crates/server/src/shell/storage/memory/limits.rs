@@ -38,6 +38,8 @@ pub(crate) struct Bound {
 /// Limits from this size on mean that there is none: version 1 of cgroups shows the largest number of whole pages.
 const NO_LIMIT: u64 = 1 << 60;
 const STATM: &str = "/proc/self/statm";
+/// The program's code counts up to this fraction of the setting. The kernel maps far more code than runs, and can drop those pages again.
+const CODE_SHARE: u64 = 16;
 const MEMINFO: &str = "/proc/meminfo";
 
 /// The limits of this process.
@@ -72,8 +74,8 @@ impl MemoryLimits {
             Err(error) => vec![Err(error.clone())],
         };
         if self.setting > 0 {
-            let used =
-                read(STATM).and_then(|it| resident_bytes(&it).ok_or_else(|| no_figure(STATM)));
+            let used = read(STATM)
+                .and_then(|it| used_bytes(&it, self.setting).ok_or_else(|| no_figure(STATM)));
             all.push(used.map(|used| Some(self.of_setting(used))));
         }
         all.push(read(MEMINFO).map(|meminfo| machine(&meminfo)));
@@ -128,11 +130,12 @@ pub(crate) fn deciding(mut bounds: Vec<Bound>) -> Vec<Bound> {
     bounds
 }
 
-/// Bytes of memory that belong to this process alone, from `/proc/self/statm`: pages of files can be read again.
-fn resident_bytes(statm: &str) -> Option<u64> {
-    let mut pages = statm.split_whitespace().skip(1).map_while(|field| field.parse::<u64>().ok());
-    let (resident, of_files) = (pages.next()?, pages.next()?);
-    Some(resident.saturating_sub(of_files).saturating_mul(rustix::param::page_size() as u64))
+/// The resident memory that counts towards `limit`, from `/proc/self/statm`.
+fn used_bytes(statm: &str, limit: u64) -> Option<u64> {
+    let pages = statm.split_whitespace().skip(1).map_while(|field| field.parse::<u64>().ok());
+    let mut bytes = pages.map(|pages| pages.saturating_mul(rustix::param::page_size() as u64));
+    let (resident, of_files) = (bytes.next()?, bytes.next()?);
+    Some(resident.saturating_sub(of_files.saturating_sub(limit / CODE_SHARE)))
 }
 
 /// The machine's memory, from `/proc/meminfo`.
@@ -349,8 +352,9 @@ mod tests {
     #[test]
     fn the_figures_of_the_process_and_the_machine_are_read() {
         let page = rustix::param::page_size() as u64;
-        assert_eq!(resident_bytes("9000 700 200 10 0 800 0\n"), Some(500 * page));
-        assert_eq!(resident_bytes(""), None);
+        let used = |limit: u64| used_bytes("9000 700 200 10 0 800 0\n", limit * page);
+        assert_eq!([1600, 16_000].map(used), [Some(600 * page), Some(700 * page)]);
+        assert_eq!(used_bytes("", 1), None);
         let meminfo = "MemTotal:       16384 kB\nMemFree: 1 kB\nMemAvailable:    6144 kB\n";
         let expected = Bound { source: Source::Machine, limit: 16 * MIB, used: 10 * MIB };
         assert_eq!(machine(meminfo), Some(expected));

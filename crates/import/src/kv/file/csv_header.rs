@@ -5,6 +5,8 @@ use super::hints::Hints;
 use super::problem::{Notes, ReadError, ZERO_BYTES, listed, shown};
 use super::{columns, drawn};
 
+/// The format and the header are looked for in this much text.
+pub(super) const HEAD_BYTES: usize = 256 << 10;
 const SEPARATORS: [u8; 4] = *b",;\t|";
 /// The header must be among this many lines.
 const LINES_MAX: u64 = 100;
@@ -47,6 +49,13 @@ impl Header {
             let rest = &head[start..];
             let length = rest.iter().position(|byte| matches!(byte, b'\n' | b'\r'));
             let Some(length) = length.or((is_all && !rest.is_empty()).then_some(rest.len())) else {
+                if !is_all && first.is_none() && !head.contains(&0) {
+                    let cause = format!(
+                        "the line is too long: the header of a table has to end within the first {} KiB",
+                        HEAD_BYTES >> 10
+                    );
+                    return Err(ReadError::file(line, cause));
+                }
                 break;
             };
             let (text, end) = (String::from_utf8_lossy(&rest[..length]), start + length);

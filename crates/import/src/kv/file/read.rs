@@ -5,16 +5,13 @@ use std::os::unix::ffi::OsStrExt;
 
 use ringfort_types::Key;
 
-use super::csv_header::Header;
+use super::csv_header::{HEAD_BYTES, Header};
 use super::csv_rows::CsvRows;
 use super::decode::{self, Text};
 use super::fields::Row;
 use super::hints::{Hints, ImportFormat};
 use super::json::JsonRows;
 use super::problem::{Notes, ReadError, ZERO_BYTES};
-
-/// The format and the header are looked for in this much text.
-const HEAD_BYTES: usize = 256 << 10;
 
 /// The rows of a file, with one of them in memory.
 pub(crate) struct Rows<'a> {

@@ -171,6 +171,14 @@ fn cells_are_data_as_they_stand() {
 }
 
 #[test]
+fn a_header_that_does_not_end_is_too_long() {
+    for (above, line) in [("", 1), ("\n\n", 3)] {
+        let problem = read(format!("{above}key,value{}", "x".repeat(1 << 20))).unwrap_err();
+        assert!(problem.starts_with(&format!("{line}: the line is too long")), "{problem}");
+    }
+}
+
+#[test]
 fn what_is_wrong_or_ambiguous_is_named_with_its_line() {
     for (file, problem) in [
         (&b"\na,1\nb,2\n"[..], "2: \"a,1\" is neither a JSON object nor a header"),

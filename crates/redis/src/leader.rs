@@ -47,6 +47,8 @@ pub struct Leader {
     pub limits: ProgramLimits,
     /// The memory that the worker can still use, which limits that of a script or a long program.
     pub free_bytes: u64,
+    /// The part of the node's reserve that the worker's long programs may take.
+    pub reserve_bytes: u64,
     /// By about how many bytes a command that removes data may let its shard grow, also if a node is full.
     pub spare_bytes: usize,
     pub script_host: Option<ScriptHost>,
@@ -86,6 +88,7 @@ impl Leader {
             page_bytes: 1024,
             limits: ProgramLimits::default(),
             free_bytes: u64::MAX,
+            reserve_bytes: u64::MAX,
             spare_bytes: usize::MAX,
             script_host: None,
             clock_id: None,
@@ -155,6 +158,7 @@ impl Leader {
             limits: ProgramLimits { open_bytes: limits.open_bytes.min(LONG_OPEN_BYTES), ..limits },
             allows_journals: self.allows_journals,
             free_bytes,
+            reserve_bytes: self.reserve_bytes,
             spare_bytes: self.spare_bytes,
             clock_id: self.clock_id,
             script_host,
@@ -177,7 +181,7 @@ impl Leader {
 
     /// The memory of a long program.
     pub(crate) fn long_bytes_max(&self) -> usize {
-        self.limits.bytes.min(shared_bytes(self.free_bytes))
+        self.limits.bytes.min(shared_bytes(self.free_bytes, self.reserve_bytes))
     }
 
     /// The error of a long program that needs more memory.

@@ -10,8 +10,8 @@ pub(crate) const WORK_MAX: u64 = 200_000_000;
 pub(crate) const ITEM_BYTES: usize = 48;
 /// Ends the error of a program that could not become long.
 pub(crate) const UNAVAILABLE: &str = ". The limit is lifted when the leader's log has disk space";
-/// Long programs get this much memory even if the node has none left. That is the part of the smallest reserve that data and requests leave free.
-const SHARED_BYTES_MIN: usize = 8 << 20;
+/// The long programs of a worker get this much memory even if the node has none left, unless their part of the reserve is smaller.
+const SHARED_BYTES_MIN: u64 = 8 << 20;
 
 /// The limits of programs. Operators set `time` and `bytes`, and only tests change the other limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -81,10 +81,11 @@ impl Mode {
     }
 }
 
-/// The memory that the long programs of a worker share, if the worker has `free_bytes` without them.
+/// The memory that the long programs of a worker share, if the worker has `free_bytes` without them. `reserve_bytes` is their part of
+/// the node's reserve.
 #[must_use]
-pub fn shared_bytes(free_bytes: u64) -> usize {
-    usize::try_from(free_bytes / 2).unwrap_or(usize::MAX).max(SHARED_BYTES_MIN)
+pub fn shared_bytes(free_bytes: u64, reserve_bytes: u64) -> usize {
+    usize::try_from((free_bytes / 2).max(SHARED_BYTES_MIN.min(reserve_bytes))).unwrap_or(usize::MAX)
 }
 
 /// The error of a program that may use `bytes_max`, while the setting allows `configured`.

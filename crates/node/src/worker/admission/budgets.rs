@@ -73,6 +73,7 @@ impl Budgets<'_> {
         let growth_max = share.growth_max.saturating_sub(promised);
         self.disk.change_memory(|memory| memory.measure(MemoryShare { growth_max, ..share }));
         self.redis.set_free_bytes(share.intake_max, share.memory.workers);
+        self.redis.set_reserve_bytes(share.memory.programs_reserve());
         let MemoryReport { refused, is_full } = std::mem::take(&mut self.disk.memory.report);
         // Whether this node has almost no memory for growth, or less than a recently refused put needed.
         let is_out_of_memory = self.disk.memory.own() < self.disk.memory.peers.needed(self.now);

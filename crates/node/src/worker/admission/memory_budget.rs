@@ -122,6 +122,12 @@ impl Memory {
         cap.min((self.limit - self.reserve()) / 2 / workers).max(CONNECTIONS_MIN)
     }
 
+    /// The part of the reserve that the long Redis programs of each worker may take if no memory is free.
+    #[must_use]
+    pub fn programs_reserve(&self) -> u64 {
+        self.reserve().max(RESERVE_MIN) / 2 / self.workers.max(1)
+    }
+
     /// Each worker's share.
     #[must_use]
     pub fn share(self) -> MemoryShare {
@@ -173,6 +179,17 @@ mod tests {
         assert_eq!(caps(memory(256, 230), 6), [8, 12], "what clients hold stays theirs");
         assert_eq!(caps(memory(256, 300), 0), [4, 6]);
         assert_eq!(caps(Memory { is_shared: true, ..memory(256, 250) }, 0), [u64::MAX / MIB, 112]);
+    }
+
+    #[test]
+    fn the_long_programs_of_all_workers_fit_into_the_reserve() {
+        let shared = |limit, workers| {
+            let full = Memory { workers, ..memory(limit, limit) };
+            ringfort_redis::long::shared_bytes(full.share().intake_max, full.programs_reserve())
+                >> 20
+        };
+        assert_eq!([1, 2, 4, 16].map(|workers| shared(256, workers)), [8, 8, 4, 1]);
+        assert_eq!(shared(4096, 16), 8);
     }
 
     #[test]

@@ -99,6 +99,11 @@ impl Rounds {
         self.long.set_free_bytes(bytes, workers);
     }
 
+    /// Sets the part of the node's reserve that the worker's long programs may take.
+    pub(in crate::worker) fn set_reserve_bytes(&mut self, bytes: u64) {
+        (self.leader.reserve_bytes, self.long.reserve_bytes) = (bytes, bytes);
+    }
+
     pub(in crate::worker) fn set_quotas(&mut self, quotas: Arc<Quotas>) {
         self.leader.quotas = quotas;
     }

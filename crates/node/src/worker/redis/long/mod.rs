@@ -71,6 +71,8 @@ pub(super) struct LongPrograms {
     stopping: Vec<Run>,
     /// The memory that the worker could use without any long program or reply. `None`: there has been no measurement.
     free_bytes: Option<u64>,
+    /// The part of the node's reserve that the programs may take.
+    pub(super) reserve_bytes: u64,
     /// The group whose program has worked last, and whether that was in this turn.
     last_served: Option<GroupId>,
     has_worked: bool,
@@ -95,7 +97,7 @@ impl LongPrograms {
     /// The memory for the replies that clients have not read yet.
     #[inline]
     fn reply_bytes_max(&self) -> usize {
-        shared_bytes(self.free_bytes.unwrap_or(u64::MAX))
+        shared_bytes(self.free_bytes.unwrap_or(u64::MAX), self.reserve_bytes)
     }
 
     /// The largest answer to a write that a shard should remember whole. A program with a larger reply becomes long, so that its
@@ -309,7 +311,10 @@ impl LongPrograms {
     }
 
     fn memory(&self) -> Memory {
-        Memory { used: self.bytes(), shared: shared_bytes(self.free_for_programs()) }
+        Memory {
+            used: self.bytes(),
+            shared: shared_bytes(self.free_for_programs(), self.reserve_bytes),
+        }
     }
 
     /// The memory that the worker could use without any long program. No program waits for a reply to be read in order to get more.

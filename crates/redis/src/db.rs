@@ -309,6 +309,9 @@ impl Db<'_> {
 
     /// Copies a part of a page, within the limits of a command.
     pub(crate) fn copy(&mut self, part: &[u8]) -> Result<Bytes> {
+        if self.has_outgrown_free_memory() {
+            return Err(self.too_large());
+        }
         self.running.copied_bytes += part.len() + if self.is_long() { ITEM_BYTES } else { 0 };
         if self.running.copied_bytes > 2 * self.program_bytes_max() {
             return Err(self.too_large());

@@ -120,6 +120,19 @@ impl Db<'_> {
         self.check_size(bytes)
     }
 
+    /// Whether the first attempt of a read has already copied more than long programs may use. A write continues, because it may be
+    /// what empties a full node.
+    #[inline]
+    pub(super) fn has_outgrown_free_memory(&self) -> bool {
+        /// So much is always allowed, which saves ordinary commands the other checks.
+        const FREE_COPY_BYTES: usize = 1 << 20;
+        let copied = self.running.copied_bytes;
+        copied > FREE_COPY_BYTES
+            && self.mode == Mode::FirstAttempt
+            && copied > long::shared_bytes(self.leader.free_bytes, self.leader.reserve_bytes)
+            && !self.request.is_write()
+    }
+
     #[cold]
     pub(super) fn too_large(&self) -> Error {
         if self.is_long() {

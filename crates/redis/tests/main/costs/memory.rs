@@ -67,6 +67,19 @@ fn the_fields_of_a_hash_are_listed_and_drawn_without_their_values() {
 }
 
 #[test]
+fn on_a_full_node_the_first_attempt_of_a_read_copies_no_more_than_a_long_program() {
+    let (server, value) = (&mut Server::new(1), "x".repeat(100_000));
+    fill(server, 60, |n| format!("HSET h {n} {value}"));
+    server.call(&["HSET", "single", "field", &value.repeat(30)]);
+    server.allows_long = true;
+    assert!(server.call(&["HGETALL", "h"]).len() > 6_000_000);
+    assert_eq!(server.slices, 0, "the reply fits into a round");
+    (server.leader.free_bytes, server.leader.reserve_bytes) = (0, 2 << 20);
+    assert!(server.run("HGETALL h").contains("exceeded the memory limit of 2 MiB"));
+    assert!(server.call(&["HGET", "single", "field"]).len() > 3_000_000);
+}
+
+#[test]
 fn sets_are_compared_and_united_in_slices() {
     let (server, padding) = (&mut Server::new(1), "x".repeat(20_000));
     fill(server, 500, |n| format!("SADD s {n}{padding}"));

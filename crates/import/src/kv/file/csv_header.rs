@@ -49,7 +49,7 @@ impl Header {
             let rest = &head[start..];
             let length = rest.iter().position(|byte| matches!(byte, b'\n' | b'\r'));
             let Some(length) = length.or((is_all && !rest.is_empty()).then_some(rest.len())) else {
-                if !is_all && first.is_none() && !head.contains(&0) {
+                if !is_all && first.is_none() && !head[..start].contains(&0) {
                     let cause = format!(
                         "the line is too long: the header of a table has to end within the first {} KiB",
                         HEAD_BYTES >> 10

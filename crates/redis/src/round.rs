@@ -1,5 +1,7 @@
 //! Runs the programs of requests one after another, at one time, and collects their effects.
 
+mod admission;
+
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -17,7 +19,10 @@ use crate::leader::Moment;
 use crate::program_limits::{Mode, WORK_MAX};
 use crate::reply::{Reply, dispose_reply, put_length};
 use crate::tracking::writes::FirstWrites;
-use crate::{Leader, QuotaGrowth, command, commands, long, quota_growth, revocation, series};
+use crate::{Leader, command, commands, long, revocation, series};
+use admission::check_room;
+pub(crate) use admission::growth_of;
+pub use admission::{Admission, Growth};
 
 /// A round takes no further program after this many bytes of effects and replies, or after this much work.
 const BYTES_TARGET: usize = 256 << 10;
@@ -29,45 +34,6 @@ const _: () = assert!(SLOW_WORK.as_nanos() >= WORK_TARGET.as_nanos());
 const REPLY_SLACK_BYTES: usize = 8;
 /// Nodes accept no larger wait from each other.
 const WAIT_BYTES_MAX: usize = 30 << 10;
-
-/// What a program would add to a round.
-#[derive(Clone, Debug, Default)]
-pub struct Growth {
-    /// The size and the number of the round's effects, with those of the program.
-    pub bytes: usize,
-    pub effects: usize,
-    /// By how many bytes the program lets the data grow. 0: the data shrinks or stays as large.
-    pub net_bytes: usize,
-    /// By how many bytes the program lets the data shrink.
-    pub freed_bytes: usize,
-    /// The size of the values that the program adds to the round.
-    pub value_bytes: usize,
-    /// The size of the reply, which the log stores for retries. A small reply may count as 0.
-    pub reply_bytes: usize,
-    /// Whether the program creates pages of a collection.
-    pub adds_pages: bool,
-    /// Whether the program's first write removes or moves something.
-    pub removes_first: bool,
-    /// Whether the program is a series of commands, which run one by one unless the series is admitted. No client sees its refusal.
-    pub is_tentative: bool,
-    /// The quotas in which the program has written keys.
-    pub quotas: Vec<QuotaGrowth>,
-}
-
-impl Growth {
-    /// Only a reply beyond this size needs admission.
-    pub const SMALL_REPLY_BYTES: usize = 64 << 10;
-}
-
-/// Whether there is room for the effects of a program.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Admission {
-    Admit,
-    /// The program meets [`Obstacle::Room`].
-    Wait,
-    /// The program fails with `OOM` and this explanation.
-    Refuse(String),
-}
 
 /// The programs that become one entry. Requests that only read also use a round, which stays empty.
 #[derive(Debug)]
@@ -526,66 +492,6 @@ fn add_reply(db: &Db<'_>, part: &mut Part, reply: Reply) {
     };
     (part.shape, part.count, part.elements) = (shape.into(), count, elements.into());
 }
-
-/// `None`: the program has written nothing.
-pub(crate) fn growth_of(db: &mut Db<'_>) -> Result<Option<Growth>> {
-    let Some(removes_first) = db.running.removes_first else { return Ok(None) };
-    let (before, after) = (db.buffer.before_program(), db.buffer.totals);
-    let (added, removed) = (after.bytes + before.replaced, before.bytes + after.replaced);
-    Ok(Some(Growth {
-        bytes: after.bytes,
-        effects: after.effects,
-        net_bytes: added.saturating_sub(removed),
-        freed_bytes: removed.saturating_sub(added),
-        value_bytes: (after.bytes - after.key_bytes)
-            .saturating_sub(before.bytes - before.key_bytes),
-        reply_bytes: 0,
-        adds_pages: db.running.adds_pages,
-        removes_first,
-        is_tentative: false,
-        quotas: quota_growth::of_program(db)?,
-    }))
-}
-
-fn check_room(
-    db: &mut Db<'_>,
-    program: Program<'_>,
-    reply_bytes: Option<usize>,
-    admit: &mut dyn FnMut(Growth) -> Admission,
-) -> Result<()> {
-    let mut growth = growth_of(db)?;
-    if let Some(bytes) = reply_bytes {
-        growth.get_or_insert_default().reply_bytes = bytes;
-    }
-    match growth.map_or(Admission::Admit, &mut *admit) {
-        Admission::Admit => Ok(()),
-        Admission::Wait => Err(Obstacle::Room.into()),
-        Admission::Refuse(_)
-            if db.running.writes_less_if_long && db.running.removes_first == Some(true) =>
-        {
-            Err(Obstacle::Long.into())
-        }
-        Admission::Refuse(detail) => {
-            keep_scripts(db, program, admit);
-            Err(format!("OOM command not allowed: {detail}").into())
-        }
-    }
-}
-
-/// Undoes a refused program, but stores its scripts if the node has room for them. After one `EVAL`, clients send only the digest.
-#[cfg(feature = "lua")]
-fn keep_scripts(db: &mut Db<'_>, program: Program<'_>, admit: &mut dyn FnMut(Growth) -> Admission) {
-    db.buffer.undo_program();
-    (db.running.removes_first, db.running.adds_pages) = (None, false);
-    // After a failure, the client gets `NOSCRIPT`, and sends the script again.
-    let growth = crate::script::remember(db, program).and_then(|()| growth_of(db));
-    if growth.is_ok_and(|growth| growth.map(admit) == Some(Admission::Admit)) {
-        db.buffer.keep_program();
-    }
-}
-
-#[cfg(not(feature = "lua"))]
-fn keep_scripts(_: &mut Db<'_>, _: Program<'_>, _: &mut dyn FnMut(Growth) -> Admission) {}
 
 /// Lets the disk read the keys of all programs at once, instead of one key in each attempt.
 #[cold]

@@ -118,13 +118,21 @@ impl MemoryAdmission {
         limit / LIMIT_BYTES_PER_ENTRY / workers.max(1)
     }
 
-    /// Counts an admitted growth.
+    /// The growth that large puts leave to small ones.
+    fn kept(&self) -> u64 {
+        (self.measured / KEPT_SHARE).min(KEPT_BYTES_MAX)
+    }
+
+    /// Counts an admitted growth. A large overwrite can pass without room, and then takes from the reserve instead of what is kept.
     pub(in crate::worker) fn admit(&mut self, growth: u64) {
+        // The growth of a Redis round may include small puts, which do use up what is kept.
+        let kept = self.kept().min(self.own()).saturating_sub(growth.min(SMALL_GROWTH_BYTES));
         let share = &mut self.share;
         share.memory.used = share.memory.used.saturating_add(growth);
         for left in [&mut share.growth_max, &mut share.intake_max, &mut self.free] {
             *left = left.saturating_sub(growth);
         }
+        share.growth_max = share.growth_max.max(kept);
         self.peers.admit(growth);
     }
 
@@ -153,8 +161,8 @@ impl MemoryAdmission {
             return Some(FullMemory::Own);
         };
         // Eviction makes no further room for a put that fits, so such a put has to pass after a measurement.
-        let kept = if growth > SMALL_GROWTH_BYTES { self.measured / KEPT_SHARE } else { 0 };
-        let needed = growth + kept.min(KEPT_BYTES_MAX).min(spare / 2);
+        let kept = if growth > SMALL_GROWTH_BYTES { self.kept() } else { 0 };
+        let needed = growth + kept.min(spare / 2);
         let own = (needed > self.share.growth_max).then_some(FullMemory::Unmeasured);
         self.full_peer_for(node, group, configuration, growth).or(own)
     }
@@ -338,6 +346,17 @@ mod tests {
         );
         let largest = [64 * MIB, 64 * MIB + 1].map(|it| full(&with_used(32 * MIB), it));
         assert_eq!(largest, [None, Some(FullMemory::Own)], "eviction stops as soon as a put fits");
+    }
+
+    #[test]
+    fn large_overwrites_leave_a_bounded_growth_to_small_puts() {
+        let mut admission = with_used(32 * MIB);
+        while admission.can_overwrite(16_000_000) {
+            admission.admit(16_000_000);
+        }
+        assert_eq!(admission.full_for(NodeNumber(0), GroupId(1), None, 200), None);
+        (0..KEPT_BYTES_MAX / SMALL_GROWTH_BYTES).for_each(|_| admission.admit(9000));
+        assert_eq!(admission.own(), 0);
     }
 
     #[test]

@@ -14,6 +14,8 @@ pub const ARGUMENT_BYTES: usize = size_of::<Bytes>();
 const HEADER_BYTES_MAX: usize = 32;
 /// Between commands, a parser keeps the memory for so many words.
 const KEPT_WORDS_MAX: usize = 8;
+/// Once so many words have arrived, their vector gets its final size. Each doubling would hold the words twice.
+const GROWN_WORDS_MAX: usize = 16 << 10;
 
 /// The input breaks the protocol or a limit. The connection cannot continue, because the start of the next command is unknown.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -80,6 +82,9 @@ impl Parser {
             return Ok(Some(&mut self.arguments));
         }
         cursor.input.advance(cursor.parsed);
+        if self.arguments.len() >= GROWN_WORDS_MAX {
+            self.arguments.reserve_exact(self.missing);
+        }
         Ok(None)
     }
 

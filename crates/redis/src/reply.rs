@@ -49,6 +49,8 @@ pub enum Reply {
     BigNumber(Bytes),
     /// Several replies to one command, as `SUBSCRIBE` has them.
     Several(Vec<Reply>),
+    /// A part of a [long array](PackedArray) in the client's protocol. Scripts never get one.
+    Encoded(Bytes),
 }
 
 impl Reply {
@@ -81,7 +83,10 @@ impl Reply {
     pub fn bytes(&self) -> usize {
         8 + match self {
             Self::Status(text) | Self::Error(text) => text.len(),
-            Self::Bulk(value) | Self::Verbatim(value) | Self::BigNumber(value) => value.len(),
+            Self::Bulk(value)
+            | Self::Verbatim(value)
+            | Self::BigNumber(value)
+            | Self::Encoded(value) => value.len(),
             Self::Array(all) | Self::Set(all) | Self::Push(all) | Self::Several(all) => {
                 bytes_of_elements(all)
             }
@@ -148,6 +153,7 @@ impl Reply {
             Self::Pairs(all) if is_resp3 => put_length(out, b'*', all.len()),
             Self::Map(all) | Self::Pairs(all) => put_length(out, b'*', 2 * all.len()),
             Self::Several(_) => {}
+            Self::Encoded(part) => out.extend_from_slice(part),
             Self::Status(text) if text == "OK" => out.extend_from_slice(b"+OK\r\n"),
             Self::Status(text) => put_line(out, b'+', text.as_bytes()),
             Self::Error(text) => put_line(out, b'-', text.as_bytes()),
@@ -170,6 +176,50 @@ impl Reply {
             Self::Bulk(value) | Self::Verbatim(value) | Self::BigNumber(value) => {
                 put_bulk(out, b'$', value);
             }
+        }
+    }
+}
+
+/// Builds a long array, and encodes its short elements at once. Each of them would otherwise take the memory of a whole [`Reply`].
+pub(crate) struct PackedArray {
+    protocol: Protocol,
+    parts: Vec<Reply>,
+    encoded: Vec<u8>,
+}
+
+impl PackedArray {
+    /// An array with fewer elements is not worth packing.
+    pub(crate) const LEN_MIN: usize = 4096;
+    const PART_BYTES: usize = 16 << 10;
+
+    /// Begins an array that will get exactly `len` elements.
+    pub(crate) fn new(len: usize, protocol: Protocol) -> Self {
+        let mut encoded = Vec::new();
+        put_length(&mut encoded, b'*', len);
+        Self { protocol, parts: Vec::new(), encoded }
+    }
+
+    pub(crate) fn push(&mut self, element: Reply) {
+        if element.bytes() > size_of::<Reply>() {
+            self.end_part();
+            self.parts.push(element);
+            return;
+        }
+        element.encode(self.protocol, &mut self.encoded);
+        if self.encoded.len() >= Self::PART_BYTES {
+            self.end_part();
+        }
+    }
+
+    pub(crate) fn finish(mut self) -> Reply {
+        self.end_part();
+        Reply::Several(self.parts)
+    }
+
+    fn end_part(&mut self) {
+        if !self.encoded.is_empty() {
+            self.parts.push(Reply::Encoded(Bytes::copy_from_slice(&self.encoded)));
+            self.encoded.clear();
         }
     }
 }
@@ -256,10 +306,38 @@ fn put_long_number(out: &mut Vec<u8>, kind: u8, is_negative: bool, number: u64) 
 pub(crate) fn dispose_reply(reply: Reply) {
     match reply {
         _ if !is_running() => {}
-        Reply::Array(all) | Reply::Set(all) => all.into_iter().for_each(dispose_reply),
+        Reply::Array(all) | Reply::Set(all) | Reply::Several(all) => {
+            all.into_iter().for_each(dispose_reply);
+        }
         Reply::Map(all) | Reply::Pairs(all) => {
             all.into_iter().for_each(|(_, it)| dispose_reply(it));
         }
         _ => pause_if_due(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_packed_array_has_the_same_encoding_in_few_parts() {
+        let element = |number: usize| match number % 5000 {
+            0 => Reply::bulk("long".repeat(100)),
+            1..100 => Reply::bulk("short"),
+            _ => Reply::Null,
+        };
+        let all = Vec::from_iter((0..20_000).map(element));
+        for protocol in [Protocol::Resp2, Protocol::Resp3] {
+            let mut packed = PackedArray::new(all.len(), protocol);
+            for each in &all {
+                packed.push(each.clone());
+            }
+            let (packed, mut actual, mut expected) = (packed.finish(), Vec::new(), Vec::new());
+            assert!(matches!(&packed, Reply::Several(parts) if parts.len() < 20));
+            packed.encode(protocol, &mut actual);
+            Reply::Array(all.clone()).encode(protocol, &mut expected);
+            assert_eq!(actual, expected);
+        }
     }
 }

@@ -14,7 +14,7 @@ use crate::command::Command;
 use crate::db::{Db, Entry, View, WARMED_NAMES_MAX};
 use crate::error::{Error, Result};
 use crate::number::{ADD_FLOATS_WORK, add_floats, add_integers, integer};
-use crate::reply::Reply;
+use crate::reply::{PackedArray, Reply};
 
 pub(super) const COMMANDS: &[Command] = &[
     Command::write("append", 3, append),
@@ -168,14 +168,24 @@ fn getex(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
 }
 
 fn mget(db: &mut Db<'_>, names: &[Bytes]) -> Result<Reply> {
+    if names.len() >= PackedArray::LEN_MIN && db.running.script_protocol.is_none() {
+        let mut values = PackedArray::new(names.len(), db.protocol());
+        read_each(db, names, |value| values.push(value))?;
+        return Ok(values.finish());
+    }
     let mut values = Vec::with_capacity(names.len());
+    read_each(db, names, |value| values.push(value))?;
+    Ok(Reply::Array(values))
+}
+
+fn read_each(db: &mut Db<'_>, names: &[Bytes], mut take: impl FnMut(Reply)) -> Result<()> {
     for names in names.chunks(WARMED_NAMES_MAX) {
         db.warm(names.iter());
         for name in names {
-            values.push(Reply::optional(db.get(name)?.and_then(|it| it.into_string().ok())));
+            take(Reply::optional(db.get(name)?.and_then(|it| it.into_string().ok())));
         }
     }
-    Ok(Reply::Array(values))
+    Ok(())
 }
 
 fn mset(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {

@@ -35,9 +35,10 @@ pub(super) fn push(stack: &mut Stack<'_>, reply: &Reply, protocol: Protocol) -> 
         }
         Reply::Boolean(value) if is_resp3 => stack.push_boolean(*value),
         Reply::Boolean(value) => stack.push_number(u8::from(*value).into()),
-        Reply::Bulk(bytes) | Reply::Verbatim(bytes) | Reply::BigNumber(bytes) => {
-            push_string(stack, bytes)
-        }
+        Reply::Bulk(bytes)
+        | Reply::Verbatim(bytes)
+        | Reply::BigNumber(bytes)
+        | Reply::Encoded(bytes) => push_string(stack, bytes),
         Reply::Map(all) if is_resp3 => push_tagged(stack, "map", |stack| {
             push_map(stack, all, |stack, (key, value)| {
                 convert(stack, key)?;

@@ -4,11 +4,13 @@ use std::time::Duration;
 
 use bytes::{BufMut, Bytes};
 use prost::Message;
+use prost::encoding::{WireType, encode_key, encode_varint};
 use ringfort_request::{Code, Context, Refusal, aged_within};
 use ringfort_types::Monotonic;
 
 use super::fields::duration;
 use super::inbox::{Inbox, PREFIX_BYTES, decode};
+use super::v1::GetResponse;
 use crate::Serving;
 use crate::access::Access;
 use crate::http::connection::link::Link;
@@ -16,6 +18,9 @@ use crate::http::request::head::Head;
 use crate::http::response::exchange::Outbox;
 use crate::rules::deadline::TIMEOUT_MAX;
 use crate::rules::outcome::Progress;
+
+/// A value of this size is sent from where it is. A copy for each of many readers would keep the worker busy for seconds.
+const UNCOPIED_BYTES_MIN: usize = 256 << 10;
 
 /// A call whose caller is known.
 pub(super) struct Call<'a, B: Serving> {
@@ -97,6 +102,15 @@ impl<B: Serving> Call<'_, B> {
         self.outbox.put_read(encode(message)?)
     }
 
+    /// As [`Self::answer_read`], but without a copy of a large value.
+    pub(super) fn answer_get(&self, mut response: GetResponse) -> Result<(), Refusal> {
+        if response.value.len() < UNCOPIED_BYTES_MIN {
+            return self.answer_read(&response);
+        }
+        let value = std::mem::take(&mut response.value);
+        self.outbox.put_read_with(encode_head(&response, value.len())?, value)
+    }
+
     /// Sends the only message of the response.
     pub(super) fn answer(&self, message: &impl Message) -> Result<(), Refusal> {
         self.outbox.put(encode(message)?);
@@ -132,6 +146,16 @@ fn encode(message: &impl Message) -> Result<Bytes, Refusal> {
     Ok(bytes.into())
 }
 
+/// Encodes everything that precedes the bytes of the value, which becomes the last field. `rest` has no value.
+fn encode_head(rest: &GetResponse, value_bytes: usize) -> Result<Bytes, Refusal> {
+    const VALUE_FIELD: u32 = 1;
+    let mut fields = rest.encode_to_vec();
+    encode_key(VALUE_FIELD, WireType::LengthDelimited, &mut fields);
+    encode_varint(value_bytes as u64, &mut fields);
+    let length = u32::try_from(fields.len() + value_bytes).map_err(|_| too_large())?;
+    Ok(Bytes::from([&[0][..], &length.to_be_bytes(), &fields].concat()))
+}
+
 fn too_large() -> Refusal {
     Refusal::new(Code::Internal, "the answer does not fit into a message")
 }
@@ -139,4 +163,19 @@ fn too_large() -> Refusal {
 /// Ends a call whose deadline has passed.
 pub(super) fn too_late() -> Refusal {
     Refusal::new(Code::Timeout, "the deadline of the call has passed")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_head_and_its_value_are_the_whole_message() {
+        let rest = GetResponse { version: 7, ttl: Some(duration(1500)), ..GetResponse::default() };
+        let value = Bytes::from(vec![b'v'; 300]);
+        let sent = [encode_head(&rest, value.len()).unwrap(), value.clone()].concat();
+        let whole = GetResponse { value, ..rest };
+        assert_eq!(sent[..PREFIX_BYTES], encode(&whole).unwrap()[..PREFIX_BYTES]);
+        assert_eq!(GetResponse::decode(&sent[PREFIX_BYTES..]).unwrap(), whole);
+    }
 }

@@ -15,7 +15,7 @@ pub(super) async fn get<B: Keys>(call: &mut Call<'_, B>) -> Result<(), Refusal> 
     let context = call.hand_over().await?;
     let got = call.access.get(call.backend, &context, get).await?;
     let staleness = call.staleness(got.staleness_ms, max_staleness)?;
-    call.answer_read(&v1::GetResponse { staleness, ..fields::got(got.found) })
+    call.answer_get(v1::GetResponse { staleness, ..fields::got(got.found) })
 }
 
 /// `Put` or `PutKeepingTtl`, by the function that makes the operation.

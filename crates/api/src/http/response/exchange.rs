@@ -21,6 +21,8 @@ use crate::http::connection::pace::Pace;
 pub(crate) struct Outbox {
     budget: Budget,
     message: Cell<Option<Bytes>>,
+    /// The large value with which that message ends.
+    value: Cell<Option<Bytes>>,
     is_open: Cell<bool>,
     /// Present for a watch or a pipe.
     pace: OnceCell<Rc<Pace>>,
@@ -28,8 +30,8 @@ pub(crate) struct Outbox {
 
 impl Outbox {
     pub(crate) fn new(link: &Link) -> Rc<Self> {
-        let (message, is_open, pace) = Default::default();
-        Rc::new(Self { budget: link.budget.clone(), message, is_open, pace })
+        let (message, value, is_open, pace) = Default::default();
+        Rc::new(Self { budget: link.budget.clone(), message, value, is_open, pace })
     }
 
     /// Gives the client as much time for each message as its pace allows.
@@ -53,6 +55,13 @@ impl Outbox {
     /// The budget has no room for the message.
     pub(crate) fn put_read(&self, message: Bytes) -> Result<(), Refusal> {
         self.budget.share(message).map(|message| self.put_counted(message))
+    }
+
+    /// As [`Self::put_read`], for a message that consists of a short head and a value. The value is not copied.
+    pub(crate) fn put_read_with(&self, head: Bytes, value: Bytes) -> Result<(), Refusal> {
+        self.value.set(Some(self.budget.share(value)?));
+        self.put_counted(head);
+        Ok(())
     }
 
     /// As [`Self::put`], but waits until the connection has taken all of the message.
@@ -124,7 +133,7 @@ impl Exchange {
 impl Frames for Exchange {
     fn poll_frame(&mut self, cx: &mut Context<'_>) -> Poll<Option<Frame<Piece>>> {
         self.advance(cx);
-        match (self.outbox.message.take(), &self.call) {
+        match (self.outbox.message.take().or_else(|| self.outbox.value.take()), &self.call) {
             (Some(message), _) => Poll::Ready(Some(Frame::data(match self.outbox.pace.get() {
                 Some(pace) => Piece::paced(message, Rc::clone(pace)),
                 None => Piece::monitored(message, Rc::clone(&self.link)),

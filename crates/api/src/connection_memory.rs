@@ -74,6 +74,11 @@ impl ConnectionMemory {
         self.bytes() >= self.0.limit.load(Relaxed)
     }
 
+    /// Whether the connections exceed the limit by half, because they have grown after they were accepted.
+    pub(crate) fn is_overdrawn(&self) -> bool {
+        self.bytes() / 3 > self.limit() / 2
+    }
+
     /// Whether only the part is left that is kept for new connections.
     pub(crate) fn is_short(&self) -> bool {
         let limit = self.0.limit.load(Relaxed);

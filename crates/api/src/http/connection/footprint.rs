@@ -21,6 +21,8 @@ const SLOT_BYTES: usize = 1 << 10;
 const HTTP2_BYTES: usize = 24 << 10;
 /// A connection with at most so many streams may use the memory that is kept for new connections.
 const FEW_STREAMS: usize = 8;
+/// A connection is dropped after so many refusals while the memory is overdrawn. Refused streams take memory too.
+const REFUSALS_MAX: usize = 8;
 
 tokio::task_local! {
     pub(crate) static IS_MULTIPLEXED: bool;
@@ -40,6 +42,9 @@ pub(crate) struct Footprint {
     is_http2: Cell<bool>,
     streams: Cell<usize>,
     most_streams: Cell<usize>,
+    /// The streams that were refused while the memory was overdrawn.
+    refusals: Cell<usize>,
+    must_drop: Cell<bool>,
 }
 
 /// Counts a stream for as long as it lives.
@@ -61,6 +66,10 @@ impl Footprint {
         self.input_bytes.update(|before| before.max(bytes));
         self.is_http2.set(is_http2);
         self.update();
+        // A frame has to be read as a whole before its request can be refused.
+        if has_grown && is_http2 && bytes > COUNTED_BYTES_MIN && self.is_memory_overdrawn() {
+            self.must_drop.set(true);
+        }
         !has_grown || !self.is_memory_short()
     }
 
@@ -72,6 +81,15 @@ impl Footprint {
     /// Whether the worker has no memory left for connections.
     pub(crate) fn is_memory_full(&self) -> bool {
         self.charge.borrow().memory().is_full()
+    }
+
+    fn is_memory_overdrawn(&self) -> bool {
+        self.charge.borrow().memory().is_overdrawn()
+    }
+
+    /// Whether the connection has demanded more although the memory was overdrawn, and must not read any further.
+    pub(crate) fn must_drop(&self) -> bool {
+        self.must_drop.get()
     }
 
     /// Runs the handler of a request, for which [`is_multiplexed`] then answers.
@@ -101,6 +119,10 @@ impl Footprint {
             2..=FEW_STREAMS => self.is_memory_full(),
             _ => self.is_memory_short(),
         };
+        if lacks_memory && self.is_memory_overdrawn() {
+            self.refusals.update(|refusals| refusals + 1);
+            self.must_drop.update(|must| must || self.refusals.get() >= REFUSALS_MAX);
+        }
         let detail = "the memory for connections is used up: send fewer requests at once, or give the server more memory";
         if lacks_memory { Err(Refusal::new(Code::Overloaded, detail)) } else { Ok(()) }
     }
@@ -134,6 +156,21 @@ mod tests {
         assert!(first.note_input(50_000, false), "its buffer is large enough");
         drop((first, second));
         assert_eq!(memory.bytes(), 0);
+    }
+
+    #[test]
+    fn only_overdrawn_memory_drops_a_connection_with_large_frames_or_many_refusals() {
+        for (others, is_dropped) in [(1 << 20, false), (2 << 20, true)] {
+            let memory = ConnectionMemory::default();
+            memory.set_limit(1 << 20);
+            let _others = memory.charge(others);
+            let [large, eager, modest] = [(); 3].map(|()| Rc::new(Footprint::new(&memory)));
+            assert!(!large.note_input(60_000, true) && !modest.note_input(16 << 10, true));
+            let _streams = [eager.count_stream(), eager.count_stream()];
+            assert!((0..REFUSALS_MAX).all(|_| eager.check_streams().is_err()));
+            let dropped = [large, eager, modest].map(|it| it.must_drop());
+            assert_eq!(dropped, [is_dropped, is_dropped, false]);
+        }
     }
 
     #[test]

@@ -75,7 +75,7 @@ impl<I: AsyncRead + Unpin> AsyncRead for Stream<I> {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if self.link.lacks_memory_for_head() {
+        if self.link.lacks_memory_for_head() || self.link.footprint.must_drop() {
             return Poll::Ready(Err(io::ErrorKind::OutOfMemory.into()));
         }
         let is_short = self.link.is_http2.get() && self.link.footprint.is_memory_short();

@@ -11,7 +11,7 @@ use super::heads::HTTP2_PREFACE;
 /// A turn ends with the read that reaches this number of frames.
 const FRAMES_MAX: u32 = 256;
 /// While memory is short, a turn has so many frames, and a read takes so many bytes beyond the current frame.
-const SHORT_FRAMES_MAX: u32 = 4;
+const SHORT_FRAMES_MAX: u32 = 2;
 const SHORT_AHEAD_BYTES: usize = 256;
 /// The head of a frame begins with the length of its payload (RFC 9113, section 4.1).
 const HEAD_BYTES: usize = 9;

@@ -112,13 +112,15 @@ impl Memory {
         (self.share().intake_max.saturating_add(held) / INFLIGHT_FREE_SHARE).max(INFLIGHT_MIN)
     }
 
-    /// The same for the worker's connections. They get half of what data may use, and leave five eighths of the reserve.
+    /// The same for the worker's connections. They get half of what data could still use, or else three eighths of the reserve.
     #[must_use]
     pub fn connections_cap(&self, held: u64) -> u64 {
         let workers = self.workers.max(1);
         let free =
             self.limit.saturating_sub(self.used).saturating_sub(self.reserve() / 8 * 5) / workers;
-        let cap = if self.is_shared { u64::MAX } else { free.saturating_add(held) };
+        let (free, of_reserve) = (free.saturating_add(held), self.reserve() / 8 * 3 / workers);
+        let half = (free.saturating_sub(of_reserve) / 2).max(of_reserve);
+        let cap = if self.is_shared { u64::MAX } else { free.min(half) };
         cap.min((self.limit - self.reserve()) / 2 / workers).max(CONNECTIONS_MIN)
     }
 
@@ -168,7 +170,8 @@ mod tests {
         let caps = |memory: Memory, held| {
             [memory.inflight_cap(held * MIB) / MIB, memory.connections_cap(held * MIB) / MIB]
         };
-        assert_eq!(caps(memory(256, 8), 0), [80, 112]);
+        assert_eq!(caps(memory(256, 8), 0), [80, 108]);
+        assert_eq!(caps(memory(256, 160), 40), [42, 52], "connections leave room for puts");
         assert_eq!(caps(memory(256, 224), 0), [8, 12], "the node is full");
         assert_eq!(caps(memory(256, 230), 6), [8, 12], "what clients hold stays theirs");
         assert_eq!(caps(memory(256, 300), 0), [4, 6]);

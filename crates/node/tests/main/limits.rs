@@ -408,6 +408,8 @@ fn commands_count_against_the_limit_after_their_requests_timed_out() {
     };
     assert_eq!(refusal.code, Code::Overloaded);
     assert!((16_000_000..18_000_000).contains(&admitted), "{admitted}");
+    let now = driver.node.now;
+    driver.node.worker().write(now, &context(now), &put(3), 3).expect("a small put still fits");
     driver.node.disk().stall(Lane::Log, false);
     driver.node.settle().unwrap();
     let now = driver.node.now;

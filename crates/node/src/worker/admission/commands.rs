@@ -21,6 +21,10 @@ use crate::worker::Replicas;
 use crate::worker::quotas::Verdict;
 use crate::worker::requests::command::Command;
 
+/// A put of at most this fraction of the limit on unapplied bytes is refused only at twice that limit. Otherwise, a burst of larger puts
+/// would stop the small puts of other clients.
+const SMALL_PUT_SHARE: usize = 4096;
+
 /// When a command may enter its replica's queue.
 pub(in crate::worker) enum Admitted {
     /// `is_charged`: the caller has to charge the command to its quotas.
@@ -44,7 +48,14 @@ impl Gate<'_> {
         let &Command { context, identity, operations, step, kind, .. } = command;
         let engine = replicas.engine.as_ref();
         let shard = Shard::of(self.config, self.disk, replicas, group);
-        let unapplied = Queued { requests: 0, bytes: replicas.load().bytes };
+        let (mut unapplied, bytes_max) =
+            (Queued { requests: 0, bytes: replicas.load().bytes }, self.config.unapplied_bytes_max);
+        if unapplied.bytes > bytes_max
+            && (1..=(bytes_max / SMALL_PUT_SHARE) as u64)
+                .contains(&growth_of(replicas, group, operations, step))
+        {
+            unapplied.bytes /= 2;
+        }
         let start = Demand::Start {
             time_left: Some(context.deadline.since(now)),
             unapplied: command.is_limited().then_some(unapplied),

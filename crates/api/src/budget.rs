@@ -42,6 +42,8 @@ struct State {
     small_bytes: AtomicUsize,
     /// The part of `bytes` that belongs to reservations of at least [`LARGE_BYTES_MIN`].
     large_bytes: AtomicUsize,
+    /// The part of `bytes` that belongs to shared copies below [`LARGE_BYTES_MIN`].
+    medium_answer_bytes: AtomicUsize,
     /// By how much the limit is lowered, because the process is short of memory.
     cut_bytes: AtomicUsize,
     connections: ConnectionMemory,
@@ -104,6 +106,9 @@ impl Drop for Reservation {
 impl Drop for Shared {
     fn drop(&mut self) {
         let Some(state) = &self.reservation.of else { return };
+        if self.bytes.len() < LARGE_BYTES_MIN {
+            state.medium_answer_bytes.fetch_sub(self.bytes.len(), Relaxed);
+        }
         let mut shared = state.shared();
         // Other bytes with the same sample may have taken the entry.
         if shared.get(&self.sample).is_some_and(|entry| entry.strong_count() == 0) {
@@ -294,7 +299,15 @@ impl Budget {
         if bytes.len() < COUNTED_BYTES_MIN {
             return Ok(bytes);
         }
-        self.find(&bytes).map_or_else(|| self.check(bytes.len()).map(|()| self.insert(bytes)), Ok)
+        if let Some(shared) = self.find(&bytes) {
+            return Ok(shared);
+        }
+        // Thousands of unfinished commands may hold the share of medium reservations for a long time.
+        let answers = self.state.medium_answer_bytes.load(Relaxed) + bytes.len();
+        if bytes.len() >= LARGE_BYTES_MIN || answers > self.limit() / MEDIUM_SHARE {
+            self.check(bytes.len())?;
+        }
+        Ok(self.insert(bytes))
     }
 
     /// As [`Self::share`], for a part of an answer that has been admitted and cannot be refused any more.
@@ -340,6 +353,9 @@ impl Budget {
 
     fn insert(&self, bytes: Bytes) -> Bytes {
         let (sample, reservation) = (self.sample_of(&bytes), self.reserve_anyway(bytes.len()));
+        if bytes.len() < LARGE_BYTES_MIN {
+            self.state.medium_answer_bytes.fetch_add(bytes.len(), Relaxed);
+        }
         let shared = Arc::new(Shared { bytes, sample, reservation });
         self.state.shared().insert(sample, Arc::downgrade(&shared));
         owning(shared.bytes.clone(), shared)
@@ -392,6 +408,17 @@ mod tests {
         assert_eq!(budget.bytes(), 2 * MIB + 15);
         drop((first, values, rest));
         assert_eq!(budget.bytes(), 0);
+    }
+
+    #[test]
+    fn medium_answers_have_a_bounded_room_that_requests_cannot_take() {
+        let budget = Budget::new(MIB);
+        let _requests = Vec::from_iter(std::iter::from_fn(|| budget.admit(64 << 10).ok()));
+        let answer = |byte: u8| budget.share(vec![byte; MIB / MEDIUM_SHARE].into());
+        let first = answer(1).unwrap();
+        assert!(answer(2).is_err());
+        drop(first);
+        assert!(answer(2).is_ok());
     }
 
     #[test]

@@ -69,7 +69,9 @@ impl MemoryAdmission {
     /// Whether an overwrite that is charged `growth` bytes may take them from the reserve. A small one may use all of the reserve, because
     /// the large requests and answers of other clients can take the rest.
     pub(super) fn can_overwrite(&self, growth: u64) -> bool {
-        growth <= self.share.intake_max || growth <= SMALL_GROWTH_BYTES.min(self.free)
+        // An engine on disk frees nothing at once, so its large overwrites wait for memory like other puts.
+        let large_max = if self.holds_data() { self.share.intake_max } else { self.own() };
+        growth <= large_max || growth <= SMALL_GROWTH_BYTES.min(self.free)
     }
 
     /// Whether all data is in memory.
@@ -375,5 +377,8 @@ mod tests {
     fn only_small_overwrites_continue_up_to_the_limit() {
         let can = |used| [200, 64 << 10].map(|growth| with_used(used * MIB).can_overwrite(growth));
         assert_eq!([119, 127, 128].map(can), [[true, true], [true, false], [false, false]]);
+        let mut on_disk = with_used(100 * MIB);
+        on_disk.measure(Memory { holds_data: false, ..on_disk.share.memory }.share());
+        assert_eq!([200, 64 << 10].map(|growth| on_disk.can_overwrite(growth)), [true, false]);
     }
 }

@@ -69,7 +69,9 @@ impl MemoryAdmission {
     /// Whether an overwrite that is charged `growth` bytes may take them from the reserve. A small one may use all of the reserve, because
     /// the large requests and answers of other clients can take the rest.
     pub(super) fn can_overwrite(&self, growth: u64) -> bool {
-        growth <= self.share.intake_max || growth <= SMALL_GROWTH_BYTES.min(self.free)
+        // An engine on disk frees nothing at once, so its large overwrites wait for memory like other puts.
+        let large_max = if self.holds_data() { self.share.intake_max } else { self.own() };
+        growth <= large_max || growth <= SMALL_GROWTH_BYTES.min(self.free)
     }
 
     /// Whether all data is in memory.
@@ -118,13 +120,21 @@ impl MemoryAdmission {
         limit / LIMIT_BYTES_PER_ENTRY / workers.max(1)
     }
 
-    /// Counts an admitted growth.
+    /// The growth that large puts leave to small ones.
+    fn kept(&self) -> u64 {
+        (self.measured / KEPT_SHARE).min(KEPT_BYTES_MAX)
+    }
+
+    /// Counts an admitted growth. A large overwrite can pass without room, and then takes from the reserve instead of what is kept.
     pub(in crate::worker) fn admit(&mut self, growth: u64) {
+        // The growth of a Redis round may include small puts, which do use up what is kept.
+        let kept = self.kept().min(self.own()).saturating_sub(growth.min(SMALL_GROWTH_BYTES));
         let share = &mut self.share;
         share.memory.used = share.memory.used.saturating_add(growth);
         for left in [&mut share.growth_max, &mut share.intake_max, &mut self.free] {
             *left = left.saturating_sub(growth);
         }
+        share.growth_max = share.growth_max.max(kept);
         self.peers.admit(growth);
     }
 
@@ -153,8 +163,8 @@ impl MemoryAdmission {
             return Some(FullMemory::Own);
         };
         // Eviction makes no further room for a put that fits, so such a put has to pass after a measurement.
-        let kept = if growth > SMALL_GROWTH_BYTES { self.measured / KEPT_SHARE } else { 0 };
-        let needed = growth + kept.min(KEPT_BYTES_MAX).min(spare / 2);
+        let kept = if growth > SMALL_GROWTH_BYTES { self.kept() } else { 0 };
+        let needed = growth + kept.min(spare / 2);
         let own = (needed > self.share.growth_max).then_some(FullMemory::Unmeasured);
         self.full_peer_for(node, group, configuration, growth).or(own)
     }
@@ -341,6 +351,17 @@ mod tests {
     }
 
     #[test]
+    fn large_overwrites_leave_a_bounded_growth_to_small_puts() {
+        let mut admission = with_used(32 * MIB);
+        while admission.can_overwrite(16_000_000) {
+            admission.admit(16_000_000);
+        }
+        assert_eq!(admission.full_for(NodeNumber(0), GroupId(1), None, 200), None);
+        (0..KEPT_BYTES_MAX / SMALL_GROWTH_BYTES).for_each(|_| admission.admit(9000));
+        assert_eq!(admission.own(), 0);
+    }
+
+    #[test]
     fn the_small_overwrites_of_all_workers_stay_within_the_limit() {
         let mut admission = with_used(124 * MIB);
         admission.measure(Memory { workers: 4, ..admission.share.memory }.share());
@@ -356,5 +377,8 @@ mod tests {
     fn only_small_overwrites_continue_up_to_the_limit() {
         let can = |used| [200, 64 << 10].map(|growth| with_used(used * MIB).can_overwrite(growth));
         assert_eq!([119, 127, 128].map(can), [[true, true], [true, false], [false, false]]);
+        let mut on_disk = with_used(100 * MIB);
+        on_disk.measure(Memory { holds_data: false, ..on_disk.share.memory }.share());
+        assert_eq!([200, 64 << 10].map(|growth| on_disk.can_overwrite(growth)), [true, false]);
     }
 }

@@ -42,7 +42,12 @@ impl Site {
     fn outrun_history(&self) {
         let (mut client, value) = (self.nodes.node(0).client(), vec![b'x'; 64 << 10]);
         for number in 0..3 * 16 * self.history_mib {
-            assert_eq!(client.put(&format!("filler/{}", number % 96), &value).unwrap().status, 200);
+            // Beside writers at full speed, a node may ask for a retry.
+            until("a put of filler", || {
+                let status = client.put(&format!("filler/{}", number % 96), &value).unwrap().status;
+                assert!(matches!(status, 200 | 429), "{status}");
+                status == 200
+            });
         }
     }
 

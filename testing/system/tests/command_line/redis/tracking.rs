@@ -10,6 +10,7 @@ use super::support::{
     TIMEOUT, assert_begins, connect, expect, load_function, metric, pipeline, send_script, start,
     start_three,
 };
+use crate::command_line::backup::support::Shell;
 
 const ALL_KEYS: &str = ">2 $10 invalidate _";
 
@@ -112,6 +113,40 @@ fn every_kind_of_change_invalidates_and_a_reply_follows_the_invalidations_of_its
     expect(&mut reader, &[("RESET", "+RESET"), ("CLIENT GETREDIR", ":-1")])?;
     assert_eq!(metric(&server, "ringfort_redis_tracking_bytes")? >> 10, 0);
     Ok(())
+}
+
+#[test]
+fn a_restore_and_an_eviction_invalidate() -> Result<()> {
+    let ((server, port), home) = (start(|options| options)?, tempfile::tempdir()?);
+    let shell = Shell::new(home.path(), vec![server.port()]);
+    let ([mut writer], mut reader) = (connect([port])?, tracking(port, "ON")?);
+    let await_invalidation = |reader: &mut RedisClient| {
+        let push = reader.reply()?;
+        anyhow::ensure!(push == ALL_KEYS || push == invalidation("k"), "{push}");
+        pushes(reader).map(drop)
+    };
+    load_function(&mut writer, "1")?;
+    writer.call("SET k old")?;
+    shell.ok("backup create b.rfb");
+    writer.call("SET k new")?;
+    expect(&mut reader, &[("GET k", "$3 new")])?;
+    shell.ok("backup restore b.rfb --prefix {redis0} --replace --yes");
+    await_invalidation(&mut reader)?;
+
+    wait_until("a read that stays valid", TIMEOUT, || {
+        let is_restored = reader.call("GET k")? == "$3 old";
+        Ok((pushes(&mut reader)?.is_empty() && is_restored).then_some(()))
+    })?;
+    shell.ok("quota set pages --redis 0 --limit 1MiB --evict --yes");
+    // A read of the key would protect it from eviction.
+    let mut numbers = 0..;
+    wait_until("the eviction", TIMEOUT, || {
+        for number in numbers.by_ref().take(50) {
+            writer.call(&format!("SET {number} {}", "x".repeat(4000)))?;
+        }
+        Ok((writer.call("KEYS k")? == "*0").then_some(()))
+    })?;
+    await_invalidation(&mut reader)
 }
 
 #[test]

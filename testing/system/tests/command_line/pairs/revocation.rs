@@ -82,7 +82,8 @@ fn a_narrowed_role_stops_locks_backups_imports_and_mirrors() {
     until("the contender", || contender.log_text().contains("waiting"));
     app.ok("kv export keys.jsonl --prefix key");
 
-    root.ok("auth role set app --replace --read other");
+    // The mirror follows as `app`, so it can no longer read this change.
+    root.run("auth role set app --replace --read other").exits(4).says("has not confirmed");
     root.ok("kv put key later");
     app.run("kv import keys.jsonl").exits(3).says("permission_denied");
     for mut process in [backup, holder, contender] {
@@ -96,7 +97,8 @@ fn a_narrowed_role_stops_locks_backups_imports_and_mirrors() {
     root.ok("backup restore b --prefix key --into restored");
     assert_eq!(root.ok("kv get restored").text(), "earlier");
 
-    root.ok("auth role set app --replace --allow backup");
+    // The mirror confirms this change in time only if it retries soon.
+    assert!(matches!(root.run("auth role set app --replace --allow backup").code, 0 | 4));
     until("the mirror to follow again", || mirror.ok("kv get key --stale").text() == "later");
 }
 

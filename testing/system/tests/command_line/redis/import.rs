@@ -140,7 +140,10 @@ fn libraries_are_copied_both_ways_and_overwritten_only_when_asked() {
     define("z", "h");
     define("a", "g");
     shell.ok(&valkey.import(" --replace"));
-    assert_eq!(Database::of(&shell, 0).call("FCALL g 0\nFCALL h 0"), "$1 a $1 z");
+    valkey.run("FUNCTION FLUSH");
+    shell.ok(&valkey.import("").replace("import", "export"));
+    let mut client = RedisClient::connect(valkey.port, None).unwrap();
+    assert_eq!(["FCALL g 0", "FCALL h 0"].map(|it| client.call(it).unwrap()), ["$1 a", "$1 z"]);
 }
 
 #[test]

@@ -145,13 +145,19 @@ impl Escort {
         let keys = keys.filter(|_| member.client.grants == grants);
         let Some(mut keys) = keys else { return tracker.table.invalidate_all(self.id) };
         keys.retain(|key| member.client.may_read(key));
+        // A broadcast needs no keys in the table. But it may have passed this reply, and is then repeated.
+        let broadcasts =
+            member.client.tracking.as_ref().is_some_and(|it| it.mode == Mode::Broadcast);
+        if broadcasts {
+            keys.retain(|key| tracker.table.listeners(database, key).any(|id| id == self.id));
+        }
         let feed = tracker.feeds.get(&database).filter(|(_, users)| users.contains(&self.id));
         let is_fed = feed.is_some_and(|(feed, _)| feed.is_open() && feed.since <= began);
         let notices = tracker.has(TrackingGuard::ReadsNoticeChanges);
         for key in keys {
             if !is_fed || notices && tracker.recent.has(&key, began) {
                 tracker.table.invalidate(self.id, &key);
-            } else {
+            } else if !broadcasts {
                 tracker.table.add(self.id, key);
             }
             tracker.table.shed();

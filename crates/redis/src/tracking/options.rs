@@ -150,10 +150,9 @@ impl Options {
     /// Whether the keys that the next command or block reads are tracked.
     pub(crate) fn tracks_next(&self) -> bool {
         match self.mode {
-            Mode::Reads => true,
+            Mode::Reads | Mode::Broadcast => true,
             Mode::OptIn => self.is_marked,
             Mode::OptOut => !self.is_marked,
-            Mode::Broadcast => false,
         }
     }
 

@@ -205,6 +205,18 @@ fn a_broadcast_covers_the_databases_that_its_connection_has_selected() {
 }
 
 #[test]
+fn a_broadcast_that_has_passed_a_reply_is_repeated_after_it() {
+    let mut node = Node::new(&["ON BCAST PREFIX a"]);
+    node.call_with(0, "MGET a ab b", |node, request| {
+        let answer = node.server.execute(request);
+        node.write("MSET a 1 b 1");
+        assert_eq!(node.mail(0), "a");
+        answer
+    });
+    assert_eq!(node.mail(0), "a");
+}
+
+#[test]
 fn a_key_that_changes_while_it_is_read_is_invalidated_after_the_reply() {
     let mut node = Node::new(&["ON"]);
     node.call_with(0, "MGET a b", |node, request| {

@@ -68,8 +68,6 @@ struct Call {
     key: &'static str,
     is_write: bool,
     sent: u64,
-    /// With `BCAST`, an invalidation may come before the reply, so the client must not cache that reply.
-    is_overtaken: bool,
 }
 
 #[derive(Debug)]
@@ -164,7 +162,7 @@ impl Cacher {
         };
         let opts_in = self.link.connection.client.tracking.iter().any(|it| it.mode == Mode::OptIn);
         self.link.send(&if opts_in { format!("CLIENT CACHING YES;{command}") } else { command });
-        self.call = Some(Call { key, is_write, sent: turn.time, is_overtaken: false });
+        self.call = Some(Call { key, is_write, sent: turn.time });
     }
 
     fn take_mail(&mut self, tracker: &mut Tracker, turn: &mut Turn<'_>) {
@@ -177,7 +175,6 @@ impl Cacher {
             let before = self.cache.len();
             self.cache.retain(|key, _| !concerns(key));
             turn.deeds.invalidations += (before - self.cache.len()) as u64;
-            self.call.iter_mut().for_each(|call| call.is_overtaken |= concerns(call.key));
         }
     }
 }
@@ -283,7 +280,7 @@ impl Host {
     }
 
     fn end_call(&mut self, id: u64, cacher: &mut Cacher, turn: &mut Turn<'_>) {
-        let Call { key, is_write, sent, is_overtaken } = cacher.call.take().expect("a call ends");
+        let Call { key, is_write, sent } = cacher.call.take().expect("a call ends");
         let reply = Value::last_of(&cacher.link.take_output()).filter(|it| !it.starts_with('-'));
         match reply {
             Some(count) if is_write => {
@@ -298,10 +295,8 @@ impl Host {
             }
             Some(value) => {
                 turn.deeds.reads.push((key, value.clone(), sent));
-                if !is_overtaken || !uses(id, "BCAST") {
-                    let entry = Entry { value, filled: turn.time, stale_since: None };
-                    cacher.cache.entry(key).or_insert(entry);
-                }
+                let entry = Entry { value, filled: turn.time, stale_since: None };
+                cacher.cache.entry(key).or_insert(entry);
             }
             None => {}
         }

@@ -10,7 +10,7 @@ pub(crate) const WORK_MAX: u64 = 200_000_000;
 pub(crate) const ITEM_BYTES: usize = 48;
 /// Ends the error of a program that could not become long.
 pub(crate) const UNAVAILABLE: &str = ". The limit is lifted when the leader's log has disk space";
-/// The long programs of a worker get this much memory even if the node has none left, unless their part of the reserve is smaller.
+/// The long programs of a worker get this much even if the node has no free memory, unless their part of the reserve is smaller.
 const SHARED_BYTES_MIN: u64 = 8 << 20;
 
 /// The limits of programs. Operators set `time` and `bytes`, and only tests change the other limits.

@@ -1,15 +1,25 @@
-// Data that is read again and again, while the page is visible.
+// Data that is read again and again, while the page is visible. Each answer has the time of its read, and a time until which it counts as
+// current. `Loaded` shows the time of the read with every answer that is not current.
 
 import { useCallback, useEffect, useState } from "preact/hooks";
 import { ApiError } from "./api/http";
 
 const PAUSE_AFTER_ERROR_MS = 3000;
+/** An answer is current during its pause, and for this long while the next answer is on its way. */
+const GRACE_MS = 5000;
 /** The same request would be refused again. */
 const FINAL_STATUSES = [400, 403, 404, 409, 413];
+
+/** A value or a collection above this size is read again only on request. */
+export const FOLLOWED_BYTES_MAX = 256 << 10;
 
 export interface Polled<T> {
   /** The latest answer. It stays after an error that may pass. */
   data?: T;
+  /** When the read of `data` began, by the browser's clock. */
+  readMs?: number;
+  /** It is absent after an error, and for data that is not read again. */
+  currentUntilMs?: number;
   error?: Error;
   reload(): void;
 }
@@ -44,20 +54,23 @@ export function usePolled<T>(
   read: () => Promise<T>,
   pause: number | ((data: T) => number),
 ): Polled<T> {
-  const [state, setState] = useState<{ key: string; data?: T; error?: Error }>({ key });
+  const [state, setState] = useState<{ key: string } & Omit<Polled<T>, "reload">>({ key });
   const [round, setRound] = useState(0);
   useEffect(() => {
     let isCurrent = true;
     const end = repeat(async () => {
       try {
+        const readMs = Date.now();
         const data = await read();
-        if (isCurrent) setState({ key, data });
-        return typeof pause === "number" ? pause : pause(data);
+        const pauseMs = typeof pause === "number" ? pause : pause(data);
+        const currentUntilMs = pauseMs < Infinity ? Date.now() + pauseMs + GRACE_MS : undefined;
+        if (isCurrent) setState({ key, data, readMs, currentUntilMs });
+        return pauseMs;
       } catch (error) {
         const isFinal = error instanceof ApiError && FINAL_STATUSES.includes(error.status);
-        const keep = (old: typeof state): T | undefined =>
-          old.key === key && !isFinal ? old.data : undefined;
-        if (isCurrent) setState((old) => ({ key, data: keep(old), error: error as Error }));
+        const keep = ({ data, readMs, key: earlier }: typeof state): Partial<typeof state> =>
+          earlier === key && !isFinal ? { data, readMs } : {};
+        if (isCurrent) setState((old) => ({ ...keep(old), key, error: error as Error }));
         return isFinal ? Infinity : PAUSE_AFTER_ERROR_MS;
       }
     });
@@ -68,4 +81,15 @@ export function usePolled<T>(
   }, [key, round]);
   const reload = useCallback(() => setRound((old) => old + 1), []);
   return state.key === key ? { ...state, reload } : { reload };
+}
+
+/** The browser's clock. It advances each second, and as soon as a hidden tab returns. */
+export function useNow(): number {
+  const [now, setNow] = useState(Date.now);
+  const tick = async (): Promise<number> => {
+    setNow(Date.now());
+    return 1000;
+  };
+  useEffect(() => repeat(tick), []);
+  return now;
 }

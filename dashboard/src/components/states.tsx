@@ -2,6 +2,7 @@
 
 import type { ComponentChildren, JSX } from "preact";
 import type { Polled } from "../polling";
+import { ReadAt } from "./time";
 
 export function Loading(): JSX.Element {
   return (
@@ -35,16 +36,22 @@ export function Failure(props: { error: Error; note?: string; retry?: () => void
   );
 }
 
-/** Shows data when it has arrived. After an error, it stays, marked as old. */
+/** Shows data when it has arrived. Data that is not current stays, with the time of its read. */
 export function Loaded<T>(props: {
   from: Polled<T>;
+  isWatched?: boolean;
   children: (data: T) => ComponentChildren;
 }): JSX.Element {
-  const { data, error, reload } = props.from;
+  const { data, readMs, currentUntilMs, error, reload } = props.from;
   const note = data === undefined ? undefined : "What follows is from before that.";
   return (
     <>
       {error && <Failure error={error} note={note} retry={reload} />}
+      <ReadAt
+        readMs={readMs}
+        currentUntilMs={currentUntilMs}
+        {...(!error && { reload, isWatched: props.isWatched })}
+      />
       {data === undefined ? (
         !error && <Loading />
       ) : (

@@ -5,8 +5,8 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use redis::{Cmd, Value};
+use ringfort_redis::MemoryShard;
 use ringfort_redis::connection::{Client, Connection, Limits};
-use ringfort_redis::testing::Server;
 use ringfort_request::redis::Effect;
 use ringfort_types::ShardTime;
 use ringfort_types::limits::REQUEST_BYTES_MAX;
@@ -15,7 +15,7 @@ use crate::redis::key::{Stop, encode, parse};
 use crate::time::now_ms;
 
 pub(crate) struct Local {
-    server: RefCell<Server>,
+    shard: RefCell<MemoryShard>,
     /// The time 0 of the database.
     began: Instant,
 }
@@ -23,29 +23,29 @@ pub(crate) struct Local {
 impl Local {
     /// Takes the stored keys of a database, each with its value and its time to live in milliseconds.
     pub(crate) fn new(database: u32, stored: Vec<(Bytes, Bytes, Option<u64>)>) -> Self {
-        let mut server = Server::new(0);
+        let mut shard = MemoryShard::new(0);
         let client = Client { database, is_authenticated: true, ..Client::default() };
         let limits =
             Limits { value_bytes_max: REQUEST_BYTES_MAX, request_bytes_max: REQUEST_BYTES_MAX };
-        server.connection = Connection::new(client, limits);
-        (server.epoch_ms, server.allows_long) = (now_ms(), true);
-        server.leader.allows_journals = true;
+        shard.connection = Connection::new(client, limits);
+        (shard.epoch_ms, shard.allows_long) = (now_ms(), true);
+        shard.leader.allows_journals = true;
         let put = |(key, value, ttl_ms): (_, _, Option<u64>)| Effect::Put {
             key,
             value,
             due: ttl_ms.map(ShardTime),
         };
-        server.store.apply(stored.into_iter().map(put).collect());
-        Self { server: server.into(), began: Instant::now() }
+        shard.store.apply(stored.into_iter().map(put).collect());
+        Self { shard: shard.into(), began: Instant::now() }
     }
 
     /// Each command has a reply, which may be an error.
     pub(crate) fn run(&self, commands: &[Cmd]) -> Result<Vec<Value>, Stop> {
-        let mut server = self.server.borrow_mut();
-        server.store.time =
+        let mut shard = self.shard.borrow_mut();
+        shard.store.time =
             ShardTime(u64::try_from(self.began.elapsed().as_millis()).unwrap_or(u64::MAX));
         let mut replies = format!("*{}\r\n", commands.len()).into_bytes();
-        replies.append(&mut server.feed(&encode(commands)));
+        replies.append(&mut shard.feed(&encode(commands)));
         parse(redis::parse_redis_value(&replies).ok())
     }
 }

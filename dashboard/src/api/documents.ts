@@ -143,7 +143,13 @@ export interface Overview {
   state: "healthy" | "degraded" | "unavailable";
   summary: string;
   findings: Finding[];
-  totals: { shards: number; keys: number; bytes: number; working_copies_min: number };
+  totals: {
+    shards: number;
+    keys: number;
+    bytes: number;
+    shards_of_unknown_size?: number;
+    working_copies_min: number;
+  };
   resources: Record<string, { disk?: Room; memory?: Room } | undefined>;
   traffic: {
     shards: Record<number, number | undefined>;

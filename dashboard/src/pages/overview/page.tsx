@@ -48,6 +48,12 @@ function copies({ cluster, totals }: Overview): string {
   return working < wanted ? `${working} of ${wanted}` : `${working}`;
 }
 
+/** A sum over the shards, which lacks those whose size the node does not know. */
+function total({ totals }: Overview, sum: string): string {
+  if (totals.shards_of_unknown_size === totals.shards) return "unknown";
+  return totals.shards_of_unknown_size ? `at least ${sum}` : sum;
+}
+
 function mirrorFacts(mirror: Overview["cluster"]["mirror"]): Record<string, string> {
   if (mirror === undefined) return {};
   const role = { Role: `${mirror.role}, ${mirror.state}`.replaceAll("_", " ") };
@@ -72,8 +78,8 @@ function State({ overview }: { overview: Overview }): JSX.Element {
         <Facts
           big
           of={{
-            Keys: number(totals.keys),
-            Data: size(totals.bytes),
+            Keys: total(overview, number(totals.keys)),
+            Data: total(overview, size(totals.bytes)),
             Copies: copies(overview),
             "Last backup": backup ? ago(backup.unix_ms, cluster.backups?.now_unix_ms) : "none",
             ...mirrorFacts(cluster.mirror),

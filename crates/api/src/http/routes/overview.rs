@@ -40,6 +40,8 @@ struct Totals {
     shards: usize,
     keys: u64,
     bytes: u64,
+    /// `keys` and `bytes` leave these shards out.
+    shards_of_unknown_size: usize,
     /// Of the shard that has the fewest.
     working_copies_min: usize,
 }
@@ -84,6 +86,7 @@ pub(super) async fn overview<B: Administration>(
             shards: shards.len(),
             keys: shards.iter().filter_map(|shard| shard.keys).sum(),
             bytes: shards.iter().filter_map(|shard| shard.bytes).sum(),
+            shards_of_unknown_size: shards.iter().filter(|shard| shard.keys.is_none()).count(),
             working_copies_min: copies.unwrap_or(0),
         },
         resources: survey.reports.iter().map(|report| (&*report.node, &report.resources)).collect(),

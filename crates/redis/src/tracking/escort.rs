@@ -23,7 +23,7 @@ use crate::guard::TrackingGuard;
 
 /// A write waits at most this long for the turns of connections, and later writes do not wait for those turns again. So a worker that
 /// hangs stops no other worker.
-const TURNS_TIME_MAX: Duration = Duration::from_secs(1);
+pub const TURNS_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// The state of one connection's request.
 #[derive(Debug, Default)]
@@ -198,13 +198,19 @@ impl Tracker {
         }
         let (keys, has_others) = written_keys(request);
         let is_tracked = |key| self.table.listeners(database, key).next().is_some();
-        let needs_feed = has_others || request.reports_writes || keys.iter().any(is_tracked);
+        if has_others || request.reports_writes || keys.iter().any(is_tracked) {
+            return self.barrier_in(database);
+        }
+        // A read that is under way may still return the earlier value.
+        keys.iter().for_each(|key| self.recent.add(key));
+        Some(Barrier { database, read: 0, own: None, turns: None })
+    }
+
+    /// What the reply to a write has to wait for, if the write may have changed any key of a database, and is in the history.
+    pub fn barrier_in(&mut self, database: u32) -> Option<Barrier> {
         let awaits_feed = self.has(TrackingGuard::WritesAwaitTheFeed);
         let (mut read, (feed, _)) = (0, self.feeds.get_mut(&database)?);
-        if !needs_feed {
-            // A read that is under way may still return the earlier value.
-            keys.iter().for_each(|key| self.recent.add(key));
-        } else if feed.is_open() && awaits_feed {
+        if feed.is_open() && awaits_feed {
             (read, self.has_work) = (self.last_read + 1, true);
             feed.wanted = read;
         } else if feed.has_failed() {

@@ -36,6 +36,13 @@ pub struct SentRead {
     pub(super) at: Monotonic,
 }
 
+/// A read that the leader answers when the earlier locks in a database have ended. A transaction is answered before its changes are in
+/// the history, so its [barrier](super::Tracker::barrier_in) has to follow this read.
+#[must_use]
+pub fn read_after_locks(database: u32, shards: u32) -> Follow {
+    history_read(database, shards, None, 0)
+}
+
 /// What the answer to a read means.
 pub(super) enum News {
     None,
@@ -96,16 +103,7 @@ impl Feed {
             return None;
         }
         self.reads[usize::from(is_urgent)] = Some(sent.number);
-        let prefix = keys::key(sent.database, b"");
-        let read = HistoryRead {
-            selectors: vec![Selector { prefix, ..Selector::default() }],
-            after: self.position.map(|seen| seen.position),
-            fingerprint: self.position.map_or(0, |seen| seen.fingerprint),
-            bytes_max,
-            keys_only: true,
-            ..HistoryRead::default()
-        };
-        let (follow, _) = read.to_shard(keys::shard_of(sent.database, shards));
+        let follow = history_read(sent.database, shards, self.position, bytes_max);
         let wait = if is_urgent { Duration::ZERO } else { WAIT };
         Some(FeedRead { sent, follow: Follow { wait, ..follow }, timeout: wait + TIMEOUT })
     }
@@ -148,4 +146,16 @@ impl Feed {
         page.changes.retain(|change| change.position > before.position);
         News::Changes(page.changes)
     }
+}
+
+fn history_read(database: u32, shards: u32, after: Option<Seen>, bytes_max: u64) -> Follow {
+    let read = HistoryRead {
+        selectors: vec![Selector { prefix: keys::key(database, b""), ..Selector::default() }],
+        after: after.map(|seen| seen.position),
+        fingerprint: after.map_or(0, |seen| seen.fingerprint),
+        bytes_max,
+        keys_only: true,
+        ..HistoryRead::default()
+    };
+    read.to_shard(keys::shard_of(database, shards)).0
 }

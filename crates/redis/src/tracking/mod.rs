@@ -26,8 +26,8 @@ mod table;
 mod tracker;
 pub(crate) mod writes;
 
-pub use escort::{Barrier, Escort};
-pub use feed::{FeedRead, SILENCE_MAX, SentRead};
+pub use escort::{Barrier, Escort, TURNS_TIME_MAX};
+pub use feed::{FeedRead, SILENCE_MAX, SentRead, read_after_locks};
 pub use mail::Hearing;
 pub use options::{Mode, Options};
 pub use tracker::{Tracker, TrackingStats, UNKNOWN_RECEIVER};

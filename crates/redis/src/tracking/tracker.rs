@@ -252,6 +252,10 @@ impl Tracker {
         !self.feeds.is_empty()
     }
 
+    pub fn fed_databases(&self) -> impl Iterator<Item = u32> {
+        self.feeds.keys().copied()
+    }
+
     /// Returns the reads that are due. While there are feeds, the host also has to call this several times a second.
     pub fn poll(&mut self, now: Monotonic, shards: u32) -> Vec<FeedRead> {
         let silent = self.feeds.iter().filter(|(_, (feed, _))| feed.is_silent(now));
@@ -291,7 +295,8 @@ impl Tracker {
         }
     }
 
-    fn handle_gap(&mut self, now: Monotonic, database: u32) {
+    /// Invalidates everything in a database whose feed may lack a change, and begins that feed again.
+    pub fn handle_gap(&mut self, now: Monotonic, database: u32) {
         let Some((feed, _)) = self.feeds.get_mut(&database) else { return };
         self.stats.gaps += u64::from(feed.is_open());
         feed.fail(now);

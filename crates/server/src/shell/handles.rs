@@ -52,12 +52,7 @@ impl NodeView for Host {
 impl Shards for Host {
     async fn send(&self, context: &Context, request: KeyRequest) -> (RequestResult, Stages) {
         let worker = self.shared.layout().worker_for(&request).unwrap_or(self.number);
-        if self.suffices_for(worker, &request) {
-            self.execute(context, request).result().await
-        } else {
-            // The box keeps the future of every other request small.
-            Box::pin(self.execute_on(worker, context, request)).await
-        }
+        self.send_to(worker, context, request).await
     }
 
     fn explained(&self, shard: Option<ShardId>, refusal: Refusal) -> Refusal {

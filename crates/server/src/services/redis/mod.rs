@@ -41,5 +41,5 @@ mod signal;
 mod slow_log;
 mod socket;
 pub(crate) mod state;
-mod tracking;
+pub(crate) mod tracking;
 mod turns;

@@ -92,12 +92,7 @@ impl NodeBackend {
         context: &Context,
         request: KeyRequest,
     ) -> RequestResult {
-        let (result, stages) = if host.suffices_for(worker, &request) {
-            host.execute(context, request).result().await
-        } else {
-            // The box keeps the future of every other request small.
-            Box::pin(host.execute_on(worker, context, request)).await
-        };
+        let (result, stages) = host.send_to(worker, context, request).await;
         self.stages.set(stages);
         result
     }

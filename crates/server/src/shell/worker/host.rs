@@ -33,6 +33,7 @@ use crate::services::handles::Workers;
 use crate::services::mirror::state::Mirror;
 use crate::services::redis::clients::Clients;
 use crate::services::redis::state::RedisState;
+use crate::services::redis::tracking::key_writes::KeyWrites;
 use crate::shell::cluster::formation_status::FormationStatus;
 use crate::shell::cluster::refusals::Refusals;
 use crate::shell::cluster::waiting_changes::WaitingChanges;
@@ -309,13 +310,37 @@ impl Host {
         }
     }
 
+    /// Has a worker execute a request, on this thread or another. The answer to a write of Redis keys follows this node's invalidations.
+    #[inline]
+    pub(crate) async fn send_to(
+        &self,
+        worker: usize,
+        context: &Context,
+        request: KeyRequest,
+    ) -> (RequestResult, Stages) {
+        let writes = KeyWrites::of(&request);
+        // The boxes keep the future of every other request small.
+        let answer = if self.suffices_for(worker, &request) {
+            self.execute(context, request).result().await
+        } else {
+            Box::pin(self.execute_on(worker, context, request)).await
+        };
+        if let Some(writes) = writes
+            && answer.0.is_ok()
+            && self.shared.redis.tracking.has_feeds()
+        {
+            Box::pin(writes.await_invalidations(self, context)).await;
+        }
+        answer
+    }
+
     /// Whether this worker can execute a request for the given worker without the help of any other worker.
-    pub(crate) fn suffices_for(&self, worker: usize, request: &KeyRequest) -> bool {
+    fn suffices_for(&self, worker: usize, request: &KeyRequest) -> bool {
         self.shared.workers.len() == 1 || worker == self.number && !may_be_split(request)
     }
 
     /// Has any worker execute a request. The request also ends if a worker that it may need hangs.
-    pub(crate) async fn execute_on(
+    async fn execute_on(
         &self,
         worker: usize,
         context: &Context,

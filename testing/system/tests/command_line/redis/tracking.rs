@@ -3,7 +3,9 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
+use ringfort_request::redis::keys;
 use ringfort_testkit::{RedisClient, wait_until};
+use serde_json::json;
 
 use super::import::Valkey;
 use super::support::{
@@ -112,6 +114,37 @@ fn every_kind_of_change_invalidates_and_a_reply_follows_the_invalidations_of_its
     reader.reply()?;
     expect(&mut reader, &[("RESET", "+RESET"), ("CLIENT GETREDIR", ":-1")])?;
     assert_eq!(metric(&server, "ringfort_redis_tracking_bytes")? >> 10, 0);
+    Ok(())
+}
+
+#[test]
+fn the_answer_to_a_write_of_the_key_api_follows_its_invalidations() -> Result<()> {
+    let (server, port) = start(|options| options.set("server.workers", "2"))?;
+    // The highest shard of a transaction answers it, while the other shards still have their locks.
+    let database = (0..keys::DATABASES).find(|it| keys::shard_of(*it, 2).0 == 0);
+    let database = database.context("the first shard has no database")?;
+    let (mut reader, mut http) = (tracking(port, "ON")?, server.client());
+    reader.call(&format!("SELECT {database}"))?;
+    let key = format!("{{redis{database}}}/k");
+    let path = format!("/v1/kv/%7Bredis{database}%7D%2Fk");
+    let names = (0..16).map(|it| format!("other{it}")).chain([key.clone()]);
+    let puts = Vec::from_iter(names.map(|key| json!({ "op": "put", "key": key, "value": "1" })));
+    let writes = [
+        ("PUT", &*path, json!(1)),
+        ("DELETE", &*path, json!(null)),
+        ("POST", "/v1/batch", json!({ "ops": puts })),
+        ("POST", "/v1/txn", json!({ "ops": puts })),
+        ("POST", "/v1/delete", json!({ "prefix": key })),
+    ];
+    for (method, target, body) in writes.iter().cycle().take(200) {
+        reader.call("GET k")?;
+        let response = match body.is_null() {
+            true => http.call(method, target)?,
+            false => http.send_json(method, target, &body.to_string())?,
+        };
+        assert!(response.status < 300, "{}", response.text());
+        assert_eq!(pushes(&mut reader)?, [invalidation("k")], "{method} {target}");
+    }
     Ok(())
 }
 

@@ -5,5 +5,6 @@
 //! ```
 
 pub(super) mod feeds;
+pub(crate) mod key_writes;
 pub(super) mod sender;
 pub(crate) mod shared;

@@ -1,7 +1,8 @@
 //! The tracker that the workers of a node share.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use ringfort_listener::clock;
@@ -21,6 +22,11 @@ pub(crate) struct Tracking {
     state: Mutex<(Tracker, BTreeMap<u64, Arc<Signals>>)>,
     /// Is true for each database whose feed has sent a read. The writes of other databases need no lock.
     is_fed: [AtomicBool; keys::DATABASES as usize],
+    /// Whether any database has a feed.
+    ///
+    /// Both kinds of flags are set before a feed's first read, and are loaded after a write's answer. The messages to and from the leader
+    /// order those two accesses, so the accesses can be relaxed.
+    has_feeds: AtomicBool,
     /// Wakes the task of the feeds.
     pub(super) has_work: Notify,
     /// Wakes the connections that wait for a feed or a barrier.
@@ -34,6 +40,7 @@ impl Default for Tracking {
         Self {
             state: Mutex::new((tracker, BTreeMap::new())),
             is_fed: std::array::from_fn(|_| AtomicBool::new(false)),
+            has_feeds: AtomicBool::new(false),
             has_work: Notify::new(),
             progress: Notify::new(),
         }
@@ -45,6 +52,7 @@ impl Tracking {
     pub(crate) fn with<T>(&self, work: impl FnOnce(&mut Tracker) -> T) -> T {
         let (tracker, signals) = &mut *self.lock();
         let result = work(tracker);
+        self.has_feeds.store(tracker.has_feeds(), Relaxed);
         for woken in tracker.take_woken().iter().filter_map(|id| signals.get(id)) {
             woken.invalidated.raise();
         }
@@ -85,17 +93,23 @@ impl Tracking {
         self.progress.notify_waiters();
     }
 
+    /// Whether the answer to any write may have to wait for invalidations.
+    #[inline]
+    pub(crate) fn has_feeds(&self) -> bool {
+        self.has_feeds.load(Relaxed)
+    }
+
     /// Whether the reply to a request may need a [`Barrier`].
     #[inline]
     pub(in crate::services::redis) fn concerns(&self, request: &RedisRequest) -> bool {
         request.is_write()
-            && self.is_fed.get(request.database as usize).is_some_and(|it| it.load(SeqCst))
+            && self.is_fed.get(request.database as usize).is_some_and(|it| it.load(Relaxed))
     }
 
     /// Notes whether a database has a feed. The tracker is borrowed, so that no other thread changes that meanwhile.
     pub(in crate::services::redis) fn note_feed(&self, tracker: &Tracker, database: u32) {
         if let Some(is_fed) = self.is_fed.get(database as usize) {
-            is_fed.store(tracker.has_feed(database), SeqCst);
+            is_fed.store(tracker.has_feed(database), Relaxed);
         }
     }
 

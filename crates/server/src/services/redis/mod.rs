@@ -10,6 +10,7 @@
 //! | `outbox` | its messages, if it is a subscriber |
 //! | `pubsub` | the subscribers of the node |
 //! | `tracking` | the invalidations of `CLIENT TRACKING` |
+//! | `memberships` | the guard that takes it out of both |
 //! | `activity`, `slow_log` | what its requests have done, for figures and logs |
 //! | `census`, `keyspace` | the numbers of keys for `INFO` |
 //! | `state`, `clients` | what all workers share, and the open connections of one worker |
@@ -31,6 +32,7 @@ mod leader;
 pub(crate) mod listener;
 mod login;
 mod master;
+mod memberships;
 mod outbox;
 pub(crate) mod pubsub;
 pub(crate) mod scripts;

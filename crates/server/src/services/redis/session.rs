@@ -22,6 +22,7 @@ use tokio::time::{sleep, timeout};
 
 use super::clients::Client;
 use super::leader::{AttemptTimes, Leaders};
+use super::memberships::Memberships;
 use super::socket::{MEMORY_PAUSE, Socket};
 use super::tracking::sender;
 use super::{activity, commands, outbox};
@@ -47,16 +48,12 @@ pub(super) struct Session<'a, S, B> {
 impl<S: CommandHandles + Shards, B: Serving> Session<'_, S, B> {
     /// Serves the client until the connection is to be closed.
     pub(super) async fn run(&self, socket: &mut Socket) -> io::Result<()> {
-        let mut connection = self.connect();
+        let (redis, mut connection) = (self.shell.redis(), self.connect());
+        let _memberships =
+            Memberships { tracking: &redis.tracking, broker: &redis.broker, client: self.client };
         let result = self.exchange(socket, &mut connection).await;
         connection.close(clock::now(), &mut self.sessions.borrow_mut());
         self.hasten_release();
-        if self.client.is_enrolled.get() {
-            self.shell.redis().tracking.leave(self.client.id);
-        }
-        if self.client.has_mailbox.get() {
-            self.shell.redis().broker.subscribers().leave(self.client.id);
-        }
         result
     }
 

@@ -180,7 +180,9 @@ impl Table {
         self.post(receiver, |mail| mail.add(key));
     }
 
+    /// Also ends the connection's [`OwnWrite`]. The write's own change may be lost in a gap, and the next change would be taken for it.
     pub(super) fn invalidate_all(&mut self, id: u64) {
+        self.end_write(id, &[]);
         self.forget(id);
         self.post(self.members.get(&id).and_then(|it| it.receiver), Mail::add_all);
     }

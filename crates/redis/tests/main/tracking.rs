@@ -324,6 +324,30 @@ fn noloop_hides_only_a_change_that_no_other_client_has_a_part_in() {
 }
 
 #[test]
+fn noloop_hides_no_later_change_if_the_own_change_is_lost_in_a_gap() {
+    let mut node = Node::new(&["ON BCAST NOLOOP"]);
+    node.call_with(0, "SET a own", |node, request| {
+        let answer = node.record(|it| it.execute(request));
+        node.now = node.now + SILENCE_MAX;
+        assert_eq!(node.mail(0), "_");
+        node.write("SET a other");
+        answer
+    });
+    assert_eq!(node.mail(0), "a");
+}
+
+#[cfg(feature = "lua")]
+#[test]
+fn noloop_hides_the_write_of_a_script_unless_the_script_reads_the_key() {
+    let mut node = Node::new(&["ON NOLOOP"]);
+    for (script, heard) in [("", ""), ("redis.call('get', KEYS[1])", "a")] {
+        node.call(0, "GET a");
+        node.call(0, &format!(r#"EVAL "{script} redis.call('incr', KEYS[1])" 1 a"#));
+        assert_eq!(node.mail(0), heard, "{script}");
+    }
+}
+
+#[test]
 fn a_gap_or_a_silent_leader_invalidates_everything_until_the_feed_is_back() {
     let mut node = Node::new(&["ON", "ON BCAST", "ON OPTIN"]);
     node.call(0, "GET a");

@@ -1,16 +1,17 @@
 //! `CLIENT TRACKING` on real nodes.
 
+use std::cell::Cell;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use ringfort_request::redis::keys;
-use ringfort_testkit::{RedisClient, wait_until};
+use ringfort_testkit::{MirroredPair, RedisClient, free_ports, wait_until};
 use serde_json::json;
 
 use super::import::Valkey;
 use super::support::{
-    TIMEOUT, assert_begins, connect, expect, load_function, metric, pipeline, send_script, start,
-    start_three,
+    TIMEOUT, assert_begins, await_info, connect, expect, listening, load_function, metric,
+    pipeline, send_script, start, start_three,
 };
 use crate::command_line::backup::support::Shell;
 
@@ -229,6 +230,38 @@ fn a_write_through_another_node_invalidates_and_a_node_without_a_majority_invali
     cluster.kill(1)?;
     cluster.kill(2)?;
     assert_eq!(reader.reply()?, ALL_KEYS);
+    Ok(())
+}
+
+#[test]
+fn a_mirror_refuses_tracked_reads_and_tracks_the_same_connections_after_its_promotion() -> Result<()>
+{
+    // The options of each node are changed twice.
+    let (ports, calls) = (free_ports(2)?, Cell::new(0));
+    let pair = MirroredPair::start(1, Duration::ZERO, |options| {
+        listening(options, ports[calls.replace(calls.get() + 1) / 2])
+    })?;
+    let shell = Shell::new(pair.clusters[1].node(0).home(), pair.clusters[1].ports());
+    await_info(ports[1], "role:slave")?;
+    let [mut east, mut west] = connect([ports[0], ports[1]])?;
+    let (mut reader, mut listener) = (tracking(ports[1], "ON")?, tracking(ports[1], "ON BCAST")?);
+    expect(&mut reader, &[("GET k", "-READONLY ")])?;
+    expect(&mut east, &[("SET k east", "+OK")])?;
+    shell.catches_up();
+    // A mirror serves no history, so its nodes keep invalidating everything.
+    pushes(&mut listener)?;
+    assert_eq!(listener.reply()?, ALL_KEYS);
+
+    shell.ok("mirror promote --accept-loss");
+    wait_until("a read that stays valid", TIMEOUT, || {
+        pushes(&mut reader)?;
+        reader.send("GET k\r\n")?;
+        Ok((pushes(&mut reader)? == ["$4 east"]).then_some(()))
+    })?;
+    pushes(&mut listener)?;
+    expect(&mut west, &[("SET k west", "+OK")])?;
+    assert_eq!(pushes(&mut reader)?, [invalidation("k")]);
+    assert_eq!(pushes(&mut listener)?, [invalidation("k")]);
     Ok(())
 }
 

@@ -42,6 +42,9 @@ pub struct Status {
     /// Whether this cluster has taken over from another primary, and makes no scheduled backups.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub lacks_backup_schedule: bool,
+    /// Whether a key differed from the old primary when this cluster was promoted.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_diverged: bool,
     /// Whether `problem` is only that the primary does not name this mirror, which still follows.
     #[serde(skip)]
     pub is_only_unpaired: bool,
@@ -164,6 +167,7 @@ impl Status {
                 && !record.has_unknown_age(),
             drill: record.is_drill,
             lacks_backup_schedule: false,
+            has_diverged: record.has_diverged,
             is_only_unpaired,
             promotable,
             peer: record.peer.iter().flat_map(|peer| peer.urls.clone()).collect(),

@@ -53,7 +53,18 @@ pub(super) async fn run(command: &MirrorCommand) -> Result<Exit, Failure> {
         Format::Json => output::print_answer(&json!(status)),
         Format::Table => output::print_answer(&text(&status)),
     }
-    Ok(Exit::Done)
+    check_promoted(command, &status).map_err(|failure| failure.in_format(connection.output))
+}
+
+/// `--accept-loss` accepts the data of an earlier moment, and not a value that the primary has never had.
+fn check_promoted(command: &MirrorCommand, status: &Status) -> Result<Exit, Failure> {
+    const DIVERGED: &str = "this cluster is the primary and accepts writes, but at least one key differs from the old primary: check your data, or restore a backup";
+    match command {
+        MirrorCommand::Promote(it) if status.has_diverged && !it.change.dry_run => {
+            Err(Failure::new(Exit::No, DIVERGED))
+        }
+        _ => Ok(Exit::Done),
+    }
 }
 
 fn text(status: &Status) -> String {
@@ -232,4 +243,31 @@ async fn rejoin(own: &Site<'_>, arguments: &RejoinArguments) -> Ended {
         pair(&primary, &own.urls(), false).await?;
     }
     Ok(Some(status))
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+
+    #[derive(Parser)]
+    struct Line {
+        #[command(subcommand)]
+        command: MirrorCommand,
+    }
+
+    #[test]
+    fn only_a_promotion_that_keeps_a_wrong_value_exits_with_1() {
+        for (line, has_diverged, expected) in [
+            ("mirror promote --accept-loss", true, Exit::No),
+            ("mirror promote --accept-loss", false, Exit::Done),
+            ("mirror promote --dry-run", true, Exit::Done),
+            ("mirror status", true, Exit::Done),
+        ] {
+            let command = Line::parse_from(line.split(' ')).command;
+            let result = check_promoted(&command, &Status { has_diverged, ..Status::default() });
+            assert_eq!(result.unwrap_or_else(|failure| failure.exit), expected, "{line}");
+        }
+    }
 }

@@ -45,6 +45,7 @@ fn a_promotion_reports_a_divergence_in_the_cut_that_it_applies_itself() {
         let status = model.status();
         let warns = status.problem.is_some_and(|it| it.contains("keeps its wrong value"));
         assert_eq!((status.state.as_str(), warns), ("serving", diverges));
+        assert_eq!(status.has_diverged, diverges);
         assert_eq!(model.own.borrow().shard.role(), ShardRole::Primary);
         run(&model, Action::Stop);
         assert_eq!(model.status().problem, None);

@@ -118,12 +118,12 @@ impl Status {
         matches!(&*self.state, "opening" | "unconfirmed") && self.problem.is_none()
     }
 
-    /// What this cluster accepts of a reader's claim to be a mirror. Writers wait only for the user of the paired mirror. That user gets
-    /// the odd ids and all others the even ids, so that no other user can replace its proofs.
+    /// What this cluster accepts of a reader's claim to be a mirror. Writers wait only for the user of the paired mirror. Each user gets
+    /// ids of its own, so that no other user can replace its proofs.
     #[must_use]
     pub fn checked_claim(&self, caller: &Principal, claim: MirrorReader) -> MirrorReader {
         let is_paired = self.paired_reader.as_deref() == Some(caller.as_str());
-        let id = claim.id << 1 | u64::from(is_paired);
+        let id = claim.id_for(caller.as_str(), is_paired);
         MirrorReader { id, is_awaited: claim.is_awaited && is_paired, ..claim }
     }
 

@@ -3,7 +3,9 @@
 //! A leader adds a position only after it has found the position's fingerprint in the history. The position then proves that the shard
 //! continues the mirror's data, even after that part of the history was trimmed. Disks from before that position lack the proof.
 
-use ringfort_request::Seen;
+use std::cmp::Reverse;
+
+use ringfort_request::{MirrorReader, Seen};
 
 const MIRRORS_MAX: usize = 8;
 /// A mirror has an applied cut and a staged cut. The other places are for the reads of a runner that was paused.
@@ -21,7 +23,7 @@ pub(crate) struct Proofs {
 pub(crate) struct Proof {
     #[prost(fixed64, tag = 1)]
     pub(crate) mirror: u64,
-    /// Whether the mirror has ever been the paired one. Drills do not displace such a mirror.
+    /// Whether the mirror has ever been the paired one. Nothing displaces the latest such mirror.
     #[prost(bool, tag = 2)]
     pub(crate) is_paired: bool,
     #[prost(message, repeated, tag = 3)]
@@ -51,11 +53,21 @@ impl Proofs {
         let is_later = |seen: &Seen| seen.position > first && !new.positions.contains(seen);
         positions.extend(known.positions.into_iter().filter(is_later));
         positions.truncate(POSITIONS_MAX);
-        if self.mirrors.len() >= MIRRORS_MAX {
-            self.mirrors.remove(self.mirrors.iter().position(|it| !it.is_paired).unwrap_or(0));
-        }
         let is_paired = known.is_paired || new.is_paired;
         self.mirrors.push(Proof { mirror: new.mirror, is_paired, positions });
+        if self.mirrors.len() > MIRRORS_MAX {
+            self.mirrors.remove(self.displaced());
+        }
+    }
+
+    /// The mirror that gives way is the oldest one of the user with the most mirrors, so one user's drills displace only each other.
+    /// The latest paired mirror never gives way.
+    fn displaced(&self) -> usize {
+        let paired = self.mirrors.iter().rposition(|it| it.is_paired);
+        let others = || (0..self.mirrors.len()).filter(|index| Some(*index) != paired);
+        let user = |index: usize| MirrorReader::user_of(self.mirrors[index].mirror);
+        let count = |index| others().filter(|other| user(*other) == user(index)).count();
+        others().min_by_key(|index| Reverse(count(*index))).unwrap_or(0)
     }
 }
 
@@ -82,6 +94,20 @@ mod tests {
         proofs.add(&proof(0, [4, 5]));
         assert_eq!([3, 4, 5].map(|position| proofs.has(at(position))), [false, true, true]);
         assert!(!proofs.has(Seen { fingerprint: 7, ..at(4) }));
+    }
+
+    #[test]
+    fn neither_drills_nor_replaced_mirrors_displace_the_mirror_of_another_user() {
+        for is_paired in [false, true] {
+            let of = |user, id| {
+                let reader = MirrorReader { id, applied: None, cut: None, is_awaited: false };
+                proof(reader.id_for(user, false), [id; 2])
+            };
+            let mut proofs = Proofs::default();
+            proofs.add(&of("third-site", 1));
+            (2..100).for_each(|id| proofs.add(&Proof { is_paired, ..of("other", id) }));
+            assert_eq!([1, 2, 99].map(|position| proofs.has(at(position))), [true, false, true]);
+        }
     }
 
     #[test]

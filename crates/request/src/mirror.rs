@@ -121,6 +121,23 @@ pub struct MirrorReader {
     pub is_awaited: bool,
 }
 
+impl MirrorReader {
+    /// The id under which a source keeps the proofs of this mirror. From the top, the id has a hash of the user in 32 bits, the mirror's
+    /// own id, and a bit for the user of the paired mirror.
+    #[must_use]
+    pub fn id_for(&self, user: &str, is_paired: bool) -> u64 {
+        let mix = |hash: u32, byte: u8| hash.wrapping_mul(257).wrapping_add(byte.into());
+        let own = (self.id << 1 | u64::from(is_paired)) & u64::from(u32::MAX);
+        u64::from(user.bytes().fold(0, mix)) << 32 | own
+    }
+
+    /// The hash of the user in an id from [`Self::id_for`].
+    #[must_use]
+    pub fn user_of(id: u64) -> u64 {
+        id >> 32
+    }
+}
+
 impl MirrorShard {
     /// Whether the shard lacks items that its source has had all along, because a copy is incomplete or is being applied.
     #[must_use]

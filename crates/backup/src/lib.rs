@@ -74,7 +74,8 @@ pub use repository::{
     add_known_damage, choose, find_loss, list, list_points,
 };
 pub use restore::{
-    Abandoned, Expired, Portion, Prepared, Restore, Restored, Selection, abandon, prepare,
+    Abandoned, Chosen, Expired, Growth, Portion, Prepared, Restore, Restored, Selection, abandon,
+    prepare,
 };
 pub use target::{Access, Fault, MemoryStore, Place, Target};
 pub use time::{format_time, now_ms, parse_time};

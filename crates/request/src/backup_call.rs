@@ -149,6 +149,9 @@ pub struct NodeCapacity {
     /// Whether one of the node's shards refuses new data because this node is full.
     #[prost(bool, tag = 4)]
     pub is_full: bool,
+    /// The shards of which the node holds a replica. Version 0.4.0 leaves them out.
+    #[prost(uint32, repeated, tag = 5)]
+    pub shards: Vec<u32>,
 }
 
 /// Users, roles, settings and quotas.

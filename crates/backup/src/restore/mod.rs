@@ -8,6 +8,7 @@
 mod age;
 mod claims;
 mod expired;
+mod growth;
 mod input;
 mod loader;
 mod mapping;
@@ -35,6 +36,7 @@ use age::{Age, Reading};
 use claims::{Claims, Plan, Stage};
 use expired::Deadlines;
 pub use expired::Expired;
+pub use growth::{Chosen, Growth};
 use input::{Input, refuse_outdated};
 use loader::Loader;
 use mapping::Mapping;

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use ringfort_request::quota::{self, Quotas, RECORD_BYTES};
+use ringfort_request::quota::{self, Quota, Quotas, RECORD_BYTES};
 use ringfort_request::{ChangeKind, QuotaUsage};
 
 use super::age::Expiry;
@@ -84,7 +84,9 @@ impl QuotaNeeds {
         for QuotaUsage { quota, used_bytes } in present {
             let position = self.quotas.position_of_prefix(&quota.prefix);
             let written = position.map_or(0, |at| self.samples[at].bytes(manifest, expiry));
-            let Some(limit) = quota.enforced_limit().filter(|_| written > 0) else { continue };
+            if written == 0 {
+                continue;
+            }
             let rest = |it: Present| used_bytes.saturating_sub(it.bytes + it.items * RECORD_BYTES);
             let kept = match self.partly_replaced.get(&quota.prefix) {
                 Some(part) => rest(*part),
@@ -92,22 +94,30 @@ impl QuotaNeeds {
                 None => rest(replaced),
             };
             let total = kept.saturating_add(written);
-            let usage = format!("would use about {total} bytes, and its limit is {limit} bytes");
-            if quota.evicts() {
-                warnings.push(format!("the restore writes into the {quota}, which may evict the restored keys. The cache {usage}"));
-            } else if total > limit && (total > *used_bytes || replaced.items == 0) {
-                return Err(Error::Cluster(format!(
-                    "the restore does not fit: the {quota} {usage}. Raise the limit with `ringfort quota set`, or restore under another prefix with --into"
-                )));
-            }
+            warnings.extend(judge(quota, total, total > *used_bytes || replaced.items == 0)?);
         }
         Ok(warnings)
     }
 }
 
+/// Judges a restore that writes into a quota, which then uses `total` bytes. Returns a warning if the quota is a cache.
+pub(super) fn judge(quota: &Quota, total: u64, grows: bool) -> Result<Option<String>, Error> {
+    let Some(limit) = quota.enforced_limit() else { return Ok(None) };
+    let usage = format!("would use about {total} bytes, and its limit is {limit} bytes");
+    if total > limit && grows && !quota.evicts() {
+        return Err(Error::Cluster(format!(
+            "the restore does not fit: the {quota} {usage}. Raise the limit with `ringfort quota set`, or restore under another prefix with --into"
+        )));
+    }
+    Ok(quota.evicts().then(|| {
+        format!(
+            "the restore writes into the {quota}, which may evict the restored keys. The cache {usage}"
+        )
+    }))
+}
+
 #[cfg(test)]
 mod tests {
-    use ringfort_request::quota::Quota;
     use ringfort_request::{Change, ShardCut};
 
     use super::*;

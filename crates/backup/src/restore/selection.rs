@@ -7,9 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use ringfort_request::redis::keys::{self, CollectionHead};
-use ringfort_request::{Change, ChangeKind, Intent};
+use ringfort_request::{Change, ChangeKind, Intent, quota};
 
 use super::age::{Age, Expiry, Reading};
+use super::growth::{Chosen, Growth};
 use super::input::{Input, refuse_outdated};
 use super::mapping::Mapping;
 use super::options::Restore;
@@ -89,6 +90,17 @@ impl<'a> Selection<'a> {
     pub fn point(&self) -> PointId {
         let number = Some(self.verified.ids.len() as u64 - 1);
         PointId { backup: self.verified.name.clone(), number }
+    }
+
+    /// Begins to count what a restore adds to a database of the cluster.
+    ///
+    /// # Errors
+    /// The cluster does not describe its quotas and its free space.
+    pub async fn growth(&self, database: u32) -> Result<Growth, Error> {
+        let intent = Intent { restores: Some(keys::key(database, b"")), puts_controls: false };
+        let (_, cluster) =
+            Calls::open(self.restore.host, intent, self.restore.retry_timeout).await?;
+        Ok(Growth::new(database, cluster))
     }
 
     /// Reads the keys whose names match, without their pages. `start` is empty, or [`Portion::next`].
@@ -171,9 +183,15 @@ impl<'a> Selection<'a> {
 }
 
 impl Portion {
-    /// The names by which Redis clients know the keys, in their order.
-    pub fn names(&self) -> impl Iterator<Item = &[u8]> {
-        self.keys.keys().filter_map(|key| keys::split(key)?.1.get(1..))
+    /// The keys, in the order of their names.
+    pub fn keys(&self) -> impl Iterator<Item = Chosen<'_>> {
+        self.keys.iter().filter_map(|(key, Entry { change, .. })| {
+            Some(Chosen {
+                name: keys::split(key)?.1.get(1..)?,
+                bytes: quota::usage_of(key, &change.value) - quota::plain_usage(key.len(), 0),
+                is_collection: CollectionHead::decode(&change.value).is_some(),
+            })
+        })
     }
 }
 

@@ -1,6 +1,7 @@
 //! What a restore point needs of a cluster, and whether the cluster has it.
 
 use bytes::Bytes;
+use ringfort_request::redis::keys;
 use ringfort_request::{Change, ChangeKind, Description};
 use ringfort_types::limits::KEY_BYTES_MAX;
 
@@ -135,7 +136,6 @@ impl Needs {
         }
     }
 
-    /// Keys are taken to be spread evenly over the shards.
     pub(super) fn check_room(
         &self,
         verified: &Verified,
@@ -158,30 +158,54 @@ impl Needs {
             .saturating_sub(expired.bytes)
             .saturating_sub((expired.keys + expired.messages) * OVERHEAD_BYTES);
         let deleted = present.bytes + present.items * OVERHEAD_BYTES;
-        for node in &cluster.nodes {
-            let share_of = |bytes: u64| {
-                (bytes / u64::from(cluster.shards)).saturating_mul(node.replicas.into())
-            };
-            let share = share_of(needed.saturating_sub(deleted));
-            if share > node.room_bytes {
-                let (id, needs, has) =
-                    (node.id.escape_debug(), share.div_ceil(1 << 20), node.room_bytes >> 20);
-                return Err(Error::Cluster(format!(
-                    "the cluster is too small: node {id} would get about {needs} MiB, but has free space for only {has} MiB. Add nodes, memory or disk space, or restore a part with --prefix. If TMPDIR is on the disk of that node, set TMPDIR to another disk"
-                )));
-            }
-            // A full node accepts the deletes, and may still be full afterwards. It does not report how much it lacks, so only a restore
-            // that removes far more than it writes is likely to end.
-            let relief = share_of(deleted.saturating_sub(needed.saturating_mul(2)));
-            if node.is_full && needed > 0 && relief < RELIEF_BYTES_MIN {
-                return Err(Error::Cluster(format!(
-                    "node {} is full, so the restore could not write its keys. Delete keys that you do not need, or add nodes, memory or disk space",
-                    node.id.escape_debug()
-                )));
-            }
-        }
-        Ok(())
+        check_nodes(cluster, &mapping.range, needed, deleted)
     }
+}
+
+/// What a key with a value of this size takes in a store besides its name and its value, at best.
+pub(super) fn overhead_bytes(value_bytes: u64) -> u64 {
+    if value_bytes <= PACKED_BYTES_MAX as u64 { PACKED_OVERHEAD_BYTES } else { OVERHEAD_BYTES }
+}
+
+/// Refuses a restore that first deletes and then writes these numbers of bytes, if a node lacks the space.
+///
+/// A Redis database lives in one shard. The keys of any other range are taken to be spread evenly over the shards.
+pub(super) fn check_nodes(
+    cluster: &Description,
+    range: &[u8],
+    needed: u64,
+    deleted: u64,
+) -> Result<(), Error> {
+    let only = keys::split(range).map(|(database, _)| keys::shard_of(database, cluster.shards).0);
+    for node in &cluster.nodes {
+        // A node of version 0.4.0 does not name the shards.
+        let only = only.filter(|_| !node.shards.is_empty());
+        if only.is_some_and(|shard| !node.shards.contains(&shard)) {
+            continue;
+        }
+        let share_of = |bytes: u64| match only {
+            Some(_) => bytes,
+            None => (bytes / u64::from(cluster.shards)).saturating_mul(node.replicas.into()),
+        };
+        let share = share_of(needed.saturating_sub(deleted));
+        if share > node.room_bytes {
+            let (id, needs, has) =
+                (node.id.escape_debug(), share.div_ceil(1 << 20), node.room_bytes >> 20);
+            return Err(Error::Cluster(format!(
+                "the cluster is too small: node {id} would get about {needs} MiB, but has free space for only {has} MiB. Add nodes, memory or disk space, or restore a part with --prefix or --match. If TMPDIR is on the disk of that node, set TMPDIR to another disk"
+            )));
+        }
+        // A full node accepts the deletes, and may still be full afterwards. It does not report how much it lacks, so only a restore
+        // that removes far more than it writes is likely to end.
+        let relief = share_of(deleted.saturating_sub(needed.saturating_mul(2)));
+        if node.is_full && needed > 0 && relief < RELIEF_BYTES_MIN {
+            return Err(Error::Cluster(format!(
+                "node {} is full, so the restore could not write its keys. Delete keys that you do not need, or add nodes, memory or disk space",
+                node.id.escape_debug()
+            )));
+        }
+    }
+    Ok(())
 }
 
 #[cfg(test)]

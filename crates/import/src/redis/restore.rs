@@ -1,10 +1,12 @@
 //! Copies keys of a backup into a database that is in use. Each key appears whole, and no key is deleted.
 
 use bytes::Bytes;
+use ringfort_request::redis::keys::REPORTED_OVERHEAD_BYTES;
 
+use super::key::{command, parse};
 use super::report::Report;
 use super::server::{Database, Local, Pair, Server};
-use super::{copy, walk};
+use super::walk;
 use crate::cluster::Cluster;
 use crate::error::Error;
 
@@ -22,14 +24,20 @@ impl<'a> Restorer<'a> {
         Ok(Self { cluster, target })
     }
 
-    /// The names that the database lacks, in their order.
-    pub async fn absent(&self, names: &[Vec<u8>]) -> Result<Vec<Vec<u8>>, Error> {
+    /// The size of the value of each key, with its pages. `None`: the database lacks the key.
+    pub async fn sizes(&self, names: &[&[u8]]) -> Result<Vec<Option<u64>>, Error> {
         const REQUEST_NAMES: usize = 1000;
-        let mut absent = Vec::new();
+        let mut sizes = Vec::new();
         for names in names.chunks(REQUEST_NAMES) {
-            absent.extend(copy::absent(self.target, names.to_vec()).await?);
+            let commands = names.iter().map(|name| command("MEMORY", ("USAGE", name)));
+            let mut replies = self.target.read(&Vec::from_iter(commands)).await?.into_iter();
+            for name in names {
+                let overhead = REPORTED_OVERHEAD_BYTES + name.len() as u64;
+                let usage: Option<u64> = parse(replies.next())?;
+                sizes.push(usage.map(|usage| usage.saturating_sub(overhead)));
+            }
         }
-        Ok(absent)
+        Ok(sizes)
     }
 
     /// Copies the stored keys of the database `number`, which include the pages of their collections. Each has its value, and its time to

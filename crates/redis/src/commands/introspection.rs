@@ -1,7 +1,7 @@
 //! `MEMORY USAGE` and `OBJECT`, with which tools look for large keys. Their replies are estimates, because Ringfort stores keys otherwise.
 
 use bytes::Bytes;
-use ringfort_request::redis::keys::Kind;
+use ringfort_request::redis::keys::{Kind, REPORTED_OVERHEAD_BYTES};
 
 use super::arguments::lowered;
 use super::members;
@@ -10,8 +10,6 @@ use crate::error::{Error, Result, shown};
 use crate::number::{integer, parse_integer};
 use crate::reply::Reply;
 
-/// The estimated size of a key's prefix, version and deadline, and of its place in the engine.
-const KEY_OVERHEAD_BYTES: u64 = 64;
 /// Redis keeps a string or a collection up to these sizes in a compact form.
 const EMBEDDED_BYTES_MAX: usize = 44;
 const COMPACT_ELEMENTS_MAX: u64 = 128;
@@ -32,7 +30,7 @@ pub(super) fn memory(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
     db.set_counts_hits(false);
     let Some(view) = db.view(&arguments[1])? else { return Ok(Reply::Null) };
     let pages = view.collection().and_then(|head| head.pages);
-    let bytes = KEY_OVERHEAD_BYTES + (arguments[1].len() + view.stored_len()) as u64;
+    let bytes = REPORTED_OVERHEAD_BYTES + (arguments[1].len() + view.stored_len()) as u64;
     Ok(Reply::count(bytes.saturating_add(pages.map_or(0, |pages| pages.bytes))))
 }
 

@@ -29,6 +29,8 @@ pub const LIBRARIES: u32 = DATABASES;
 pub const LIBRARIES_TAG: &str = "{redis-functions}";
 /// The maximum length of the name of a key or a channel. The rest of a Ringfort key is left for the prefix.
 pub const NAME_BYTES_MAX: usize = 4080;
+/// What `MEMORY USAGE` counts for a key besides its name, its value and its pages: an estimate for the key's prefix, version and deadline.
+pub const REPORTED_OVERHEAD_BYTES: u64 = 64;
 /// The keys and channels of all databases begin with these bytes.
 pub const PREFIX: &[u8] = b"{redis";
 /// Follows the hash tag in the keys that clients name.

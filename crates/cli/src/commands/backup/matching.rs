@@ -3,7 +3,7 @@
 use std::cell::Cell;
 
 use bytes::Bytes;
-use ringfort_backup::{Restore, Selection, format_time};
+use ringfort_backup::{Event, Growth, Restore, Selection, format_time};
 use ringfort_import::Host;
 use ringfort_import::redis::{Report, Restorer, is_match};
 use serde_json::json;
@@ -100,7 +100,9 @@ pub(super) async fn restore(
 
 impl Matching<'_> {
     async fn run(&self) -> Result<Exit, Failure> {
-        let (RestoreArguments { replace, change, .. }, plan) = (self.arguments, self.plan().await?);
+        let RestoreArguments { replace, change, .. } = self.arguments;
+        let mut growth = self.selection.growth(self.wanted.into).await?;
+        let plan = self.plan(&mut growth).await?;
         let (format, verified) = (change.connection.output, &self.selection.verified);
         let (name, time) =
             (output::escape(verified.name.as_bytes()), format_time(verified.unix_ms));
@@ -120,6 +122,9 @@ impl Matching<'_> {
         });
         if format == Format::Table {
             plan.say(*replace);
+        }
+        for warning in growth.check()? {
+            self.display.show(Event::Warning(warning));
         }
         let count = plan.missing.count + if *replace { plan.existing.count } else { 0 };
         let whence = format!("into Redis database {into}, using {name} as of {time}");
@@ -147,16 +152,19 @@ impl Matching<'_> {
         Ok(if report.not_copied.is_empty() { Exit::Done } else { Exit::Unknown })
     }
 
-    async fn plan(&self) -> Result<Plan, Failure> {
+    /// Adds the keys that will be written to `growth`.
+    async fn plan(&self, growth: &mut Growth) -> Result<Plan, Failure> {
         let (mut plan, mut next) = (Plan::default(), Some(Bytes::new()));
         while let Some(start) = next {
             let portion =
                 self.selection.portion(&|name| is_match(self.wanted.pattern, name), &start).await?;
-            let names = Vec::from_iter(portion.names().map(<[u8]>::to_vec));
-            let absent = self.restorer.absent(&names).await.map_err(|error| self.failed(error))?;
-            for name in &names {
-                let is_missing = absent.binary_search(name).is_ok();
-                if is_missing { &mut plan.missing } else { &mut plan.existing }.add(name);
+            let names = Vec::from_iter(portion.keys().map(|key| key.name));
+            let sizes = self.restorer.sizes(&names).await.map_err(|error| self.failed(error))?;
+            for (key, size) in portion.keys().zip(sizes) {
+                if size.is_none() { &mut plan.missing } else { &mut plan.existing }.add(key.name);
+                if size.is_none() || self.arguments.replace {
+                    growth.add(key, size);
+                }
             }
             (plan.expired, next) = (plan.expired + portion.expired, portion.next);
         }

@@ -152,19 +152,21 @@ async fn describe(
     }
     let rooms = shell.on_worker(0, |worker| worker.rooms()).await?;
     let capacity = |member: &ringfort_cluster::control::MapMember| {
-        let held = map.shards().iter().filter(|shard| {
+        let held = (0..).zip(map.shards()).filter(|(_, shard)| {
             shard.replicas().iter().any(|replica| replica.id.node() == member.number)
         });
         let room = rooms.get(&member.number)?;
-        let is_full = held.clone().any(|shard| {
+        let is_full = held.clone().any(|(_, shard)| {
             let nodes = shard.replicas().iter().map(|replica| replica.id.node());
             room.stops_shard(&Vec::from_iter(nodes.map(|node| rooms.get(&node).copied())))
         });
+        let shards: Vec<u32> = held.map(|(number, _)| number).collect();
         Some(NodeCapacity {
             id: member.info.name.id.to_string(),
-            replicas: u32::try_from(held.count()).ok()?,
+            replicas: u32::try_from(shards.len()).ok()?,
             room_bytes: room.for_restore(),
             is_full,
+            shards,
         })
     };
     let mut quotas = quotas::view::status(shell).await?.quotas;

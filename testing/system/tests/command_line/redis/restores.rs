@@ -62,6 +62,27 @@ fn matching_keys_return_whole_and_nothing_is_deleted_or_overwritten_unasked() {
 }
 
 #[test]
+fn matching_keys_that_exceed_a_quota_are_refused_before_any_is_written() {
+    let (home, nodes) = (tempfile::tempdir().unwrap(), single());
+    let shell = Shell::new(home.path(), nodes.ports());
+    let database = Database::of(&shell, 0);
+    database.call(&String::from_iter((0..20).map(|n| format!("SETRANGE o:{n:02} 100000 x\n"))));
+    shell.ok("backup create b.rfb");
+    shell.ok("quota set shop --redis 1 --limit 1536KiB");
+    let restore = |rest| shell.run(&format!("backup restore b.rfb --redis 0 --into 1 {rest}"));
+    for rest in ["--match o:*", "--match o:* --dry-run"] {
+        restore(rest).exits(3).says("the restore does not fit");
+    }
+    assert_eq!(Database::of(&shell, 1).call("DBSIZE"), ":0");
+    restore("--match o:0*").exits(0).says("restored 10 keys");
+    restore("--match o:0* --replace --yes").exits(0).says("restored 10 keys");
+
+    shell.ok("quota set pages --redis 2 --limit 1MiB --evict");
+    let into_cache = shell.ok("backup restore b.rfb --redis 0 --into 2 --match o:*");
+    into_cache.says("may evict the restored keys").says("restored 20 keys");
+}
+
+#[test]
 fn a_restore_without_a_source_uses_the_schedule_and_names_the_key_file() {
     let home = tempfile::tempdir().unwrap();
     let [directory, key] =

@@ -277,6 +277,9 @@ pub(crate) struct HealthArguments {
     /// There is no limit without --timeout
     #[arg(long, conflicts_with = "local")]
     pub(crate) wait: bool,
+    /// Let --wait succeed although keys have fewer than three copies, as with one or two nodes. Stopping a node then interrupts the service
+    #[arg(long, requires = "wait")]
+    pub(crate) accept_downtime: bool,
     /// Ask the only node or router of this container or machine, at the address in its settings. Sends no credentials, and accepts any certificate
     #[arg(long, conflicts_with = "endpoints")]
     pub(crate) local: bool,

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
 use ringfort_client::{Client, Endpoint, Error};
-use ringfort_status::health::{Health, State, copies};
+use ringfort_status::health::copies::{self, TOLERANT_MIN};
+use ringfort_status::health::{Health, State};
 use ringfort_status::{ClusterReport, FailedCheck, NodeState, NodeView};
 use serde_json::json;
 
@@ -15,10 +16,14 @@ use crate::local;
 use crate::output::{self, Format};
 use crate::starting::failed_checks;
 
+const INTERRUPTS: &str =
+    "keys have fewer than three copies, so stopping a node interrupts their service";
+
 pub(crate) async fn run(arguments: HealthArguments) -> Result<Exit, Failure> {
     let connection = &arguments.connection;
     if arguments.wait {
-        return wait(connection).await.map_err(|failure| failure.in_format(connection.output));
+        let waited = wait(connection, arguments.accept_downtime).await;
+        return waited.map_err(|failure| failure.in_format(connection.output));
     }
     let client = match arguments.local {
         true => connection.client_at(&local::access()?)?,
@@ -48,35 +53,48 @@ pub(crate) async fn run(arguments: HealthArguments) -> Result<Exit, Failure> {
     Ok(if readiness.ready { Exit::Done } else { Exit::NotDone })
 }
 
-async fn wait(connection: &Connection) -> Result<Exit, Failure> {
+async fn wait(connection: &Connection, accepts_downtime: bool) -> Result<Exit, Failure> {
     let (client, format) = (connection.waiting_client()?, connection.output);
-    let look = async || look(&client).await;
-    let cluster = polling::until(connection.given_timeout(), format, look).await?;
-    // Such a cluster is as safe as it can get, so waiting would not help.
-    let is_tolerant = cluster.replication_factor >= 3
-        && cluster.shards.iter().all(|shard| copies::working(&cluster, shard) >= 3);
+    let look = async || look(&client, accepts_downtime).await;
+    let survives_stop = polling::until(connection.given_timeout(), format, look).await?;
+    if !survives_stop && !accepts_downtime {
+        return Err(Failure::not_done(format_args!(
+            "every node is ready, but {INTERRUPTS}. Use three nodes with three copies, or pass --accept-downtime"
+        )));
+    }
     match format {
         Format::Json => {
-            output::print_json(&json!({ "ready": true, "survives_stop": is_tolerant }))?;
+            output::print_json(&json!({ "ready": true, "survives_stop": survives_stop }))?;
         }
-        Format::Table if is_tolerant => output::print_line("ready: you can stop the next node")?,
-        Format::Table => output::print_line(
-            "ready, but keys have fewer than three copies: stopping a node interrupts their service",
-        )?,
+        Format::Table if survives_stop => output::print_line("ready: you can stop the next node")?,
+        Format::Table => output::print_line(&format!("ready, but {INTERRUPTS}"))?,
     }
     Ok(Exit::Done)
 }
 
+/// Ends when waiting cannot make the cluster safer, with whether the cluster survives the stop of any node.
+///
 /// A report can be a few seconds old, and miss a node that has just been stopped. So each node is asked too.
-async fn look(client: &Client) -> Result<Look<ClusterReport>, Error> {
+async fn look(client: &Client, accepts_downtime: bool) -> Result<Look<bool>, Error> {
     let (cluster, answered_at) = client.report().await?;
     // A fenced cluster and a broken mirror stay degraded, and survive a restart like any other cluster.
     let cluster = ClusterReport { mirror: None, ..cluster };
     let health = Health::of(&cluster, None);
-    if health.state != State::Healthy {
+    let only_lacks_nodes = copies::fragility(&cluster).is_some_and(|it| health.reasons == [it]);
+    if only_lacks_nodes && !accepts_downtime {
+        // The successor of a removed node may be about to join.
+        return Ok(Look::Waiting(format!("{}, or pass --accept-downtime", health.summary)));
+    }
+    if health.state != State::Healthy && !only_lacks_nodes {
         return Ok(Look::Waiting(health.summary));
     }
     let members = cluster.nodes.iter().filter(|node| node.state != NodeState::Left);
+    let survives_stop = usize::try_from(cluster.replication_factor)
+        .is_ok_and(|factor| factor.min(members.clone().count()) >= TOLERANT_MIN);
+    let lacks_copies = |shard| copies::working(&cluster, shard) < TOLERANT_MIN;
+    if survives_stop && cluster.shards.iter().any(lacks_copies) {
+        return Ok(Look::Waiting("some keys do not have three working copies yet".into()));
+    }
     // One node would otherwise answer for several, as at a loopback address or behind a load balancer.
     let mut advertised = BTreeMap::new();
     for NodeView { id, client: address, .. } in members.clone() {
@@ -87,7 +105,7 @@ async fn look(client: &Client) -> Result<Look<ClusterReport>, Error> {
         }
     }
     let lacks = join_all(members.map(|node| lack(client, node, &answered_at))).await;
-    Ok(lacks.into_iter().flatten().next().map_or(Look::Done(cluster), Look::Waiting))
+    Ok(lacks.into_iter().flatten().next().map_or(Look::Done(survives_stop), Look::Waiting))
 }
 
 /// Why a node does not count as caught up.

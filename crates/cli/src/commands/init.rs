@@ -13,6 +13,7 @@ use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 use ringfort_client::Endpoint;
+use ringfort_status::health::copies::TOLERANT_MIN;
 use ringfort_types::NodeId;
 use toml::Value;
 
@@ -277,8 +278,9 @@ fn instructions(arguments: &InitArguments, common: &Common) -> String {
     if *add {
         return text + &format!("Then add the new nodes to the endpoints in {dir}/profile.toml.");
     }
+    let flag = if nodes.len() < TOLERANT_MIN { " --accept-downtime" } else { "" };
     text + &format!(
-        "Then, on this machine:\n  export RINGFORT_PROFILE=$(realpath {dir}/profile.toml)\n  ringfort health --wait\n\
+        "Then, on this machine:\n  export RINGFORT_PROFILE=$(realpath {dir}/profile.toml)\n  ringfort health --wait{flag}\n\
          Keep {dir} safe and off the nodes: certs/ca.key and {ROOT_PASSWORD} give full access."
     )
 }

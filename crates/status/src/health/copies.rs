@@ -6,7 +6,7 @@
 use crate::{ClusterReport, NodeState, RecoveryView, ReplicaRole, ShardView};
 
 /// The fewest copies of which a majority is left after a failure.
-const TOLERANT_MIN: usize = 3;
+pub const TOLERANT_MIN: usize = 3;
 
 /// The complete copies of a shard on members of the cluster.
 struct Copies {
@@ -50,7 +50,8 @@ pub fn are_missing(cluster: &ClusterReport, shard: &ShardView) -> bool {
 
 /// Says that a cluster which is meant to survive a failure has too few nodes for that, and what helps. One that has only ever had one
 /// copy is not meant to. With enough nodes, copies that do not work [are missing](are_missing).
-pub(crate) fn fragility(cluster: &ClusterReport) -> Option<String> {
+#[must_use]
+pub fn fragility(cluster: &ClusterReport) -> Option<String> {
     let members = members(cluster);
     if configured(cluster) < TOLERANT_MIN || members >= TOLERANT_MIN {
         return None;

@@ -26,9 +26,24 @@ fn a_node_that_was_just_stopped_is_waited_for() {
 }
 
 #[test]
+fn a_cluster_that_has_lost_its_third_node_needs_the_flag() {
+    let home = tempfile::tempdir().unwrap();
+    let mut nodes = cluster(3, |_, options| options.set("cluster.shards", "2"));
+    let shell = Shell::new(home.path(), vec![nodes.node(0).port()]);
+    shell.ok("health --wait --timeout 90s");
+    shell.run("cluster remove n2 --yes").exits(3).says("runs, and holds replicas");
+    nodes.kill(2).unwrap();
+    shell.ok("cluster remove n2 --yes");
+    let accepted = shell.ok("health --wait --accept-downtime --timeout 90s -o json");
+    assert_eq!(accepted.json()["survives_stop"], false);
+    shell.run("health --wait --timeout 2s").exits(3).says("pass --accept-downtime");
+}
+
+#[test]
 fn a_healthy_report_is_not_enough_and_one_copy_is_not_called_safe() {
     let target = Target::start();
-    let ran = target.run(&["health", "--wait", "--timeout", "90s"]).exits(0);
+    target.run(&["health", "--wait", "--timeout", "90s"]).exits(3).says("pass --accept-downtime");
+    let ran = target.run(&["health", "--wait", "--accept-downtime", "--timeout", "90s"]).exits(0);
     assert!(ran.text().contains("stopping a node interrupts"), "{ran:?}");
 
     let is_current = Arc::new(AtomicBool::new(false));
@@ -45,7 +60,9 @@ fn a_healthy_report_is_not_enough_and_one_copy_is_not_called_safe() {
     shared["nodes"].as_array_mut().unwrap().push(twin);
     let shared = scripted(move |_| ("200 OK", shared.to_string()));
     let endpoint = scripted(move |_| ("200 OK", report.to_string()));
-    let wait = |time| run(&["health", "--wait", "--timeout", time, "--endpoint", &endpoint]);
+    let wait = |time| {
+        run(&["health", "--wait", "--accept-downtime", "--timeout", time, "--endpoint", &endpoint])
+    };
     wait("1s").exits(3).says("3 behind");
     is_current.store(true, SeqCst);
     wait("90s").exits(0);

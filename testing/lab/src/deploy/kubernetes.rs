@@ -182,7 +182,7 @@ fn lose_pods(shell: &Shell, writer: &mut Writer) -> anyhow::Result<()> {
         )?;
         // It neither founds a cluster nor takes its old place by itself.
         shell.wait_for("ringfort health || true", "`ringfort cluster remove ringfort-0`")?;
-        shell.wait_for("ON=1 ringfort cluster remove ringfort-0 --yes", "")?;
+        shell.run("ON=1 ringfort cluster remove ringfort-0 --yes")?;
         await_healthy(shell, 3)
     })
 }
@@ -205,8 +205,8 @@ fn scale(shell: &Shell, writer: &mut Writer) -> anyhow::Result<()> {
             "ringfort cluster drain ringfort-4 --yes --wait; ringfort cluster drain ringfort-3 --yes --wait
              upgrade --set nodes.replicas=3,nodes.drained=true",
         )?;
-        shell.wait_for("ringfort cluster remove ringfort-4 --yes", "")?;
-        shell.wait_for("ringfort cluster remove ringfort-3 --yes", "")?;
+        shell.run("ringfort cluster retire ringfort-4 --yes")?;
+        shell.run("ringfort cluster retire ringfort-3 --yes")?;
         shell.run("kubectl delete pvc data-ringfort-3 data-ringfort-4")?;
         await_healthy(shell, 3)
     })?;

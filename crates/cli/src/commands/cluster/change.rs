@@ -1,9 +1,11 @@
 //! `ringfort cluster set`, `set-node`, `drain` and `remove`.
 
-use ringfort_client::Client;
+use std::time::{Duration, Instant};
+
 use ringfort_client::status::ChangeDocument;
-use ringfort_types::NodeId;
+use ringfort_client::{Client, Error};
 use ringfort_types::request::{ChangeOptions, ChangeOutcome, ClusterChange, SettingsUpdate};
+use ringfort_types::{Code, NodeId};
 use serde_json::json;
 
 use super::settings;
@@ -17,6 +19,9 @@ use crate::output::{self, Format};
 
 /// More shards than these are counted, not listed.
 const SHARDS_LISTED: usize = 16;
+/// A node that has been silent for this long counts as dead, so a refusal of its removal has another reason.
+const DETECTION_MAX: Duration = Duration::from_secs(20);
+const REMOVE_EVERY: Duration = Duration::from_millis(250);
 
 /// Changes settings. Without any, shows them.
 pub(super) async fn set(arguments: &SetArguments) -> Result<Exit, Failure> {
@@ -130,8 +135,44 @@ pub(super) async fn send(
     change: &ClusterChange,
     options: ChangeOptions,
 ) -> Result<ChangeOutcome, Failure> {
-    let call = async || client.change_cluster(change, options).await;
+    let call = async || match change {
+        ClusterChange::Remove { node } => {
+            send_removal(client, node, options, arguments.connection.given_timeout()).await
+        }
+        _ => client.change_cluster(change, options).await,
+    };
     arguments.connection.call(client, call).await
+}
+
+/// A node that has just been stopped counts as running for a few seconds. So a refused removal is repeated while the node stays silent.
+async fn send_removal(
+    client: &Client,
+    id: &NodeId,
+    options: ChangeOptions,
+    timeout: Option<Duration>,
+) -> Result<ChangeOutcome, Error> {
+    let (change, began) = (ClusterChange::Remove { node: id.clone() }, Instant::now());
+    loop {
+        let error = match client.change_cluster(&change, options).await {
+            Err(error)
+                if error.code() == Some(Code::Conflict) && error.refusal_cause().is_none() =>
+            {
+                error
+            }
+            result => return result,
+        };
+        // Without a report, the refusal is the best answer.
+        let Ok((cluster, _)) = client.report().await else { return Err(error) };
+        let node = cluster.nodes.iter().find(|node| node.id == id.as_str());
+        let silence = node.and_then(|node| node.heard_ms).map(Duration::from_millis);
+        // The report has aged on its way, so a node that has been silent throughout may seem to have been heard a little later.
+        let is_undecided =
+            silence.is_some_and(|it| (began.elapsed() / 2..DETECTION_MAX).contains(&it));
+        if !is_undecided || timeout.is_some_and(|timeout| began.elapsed() >= timeout) {
+            return Err(error);
+        }
+        tokio::time::sleep(REMOVE_EVERY).await;
+    }
 }
 
 async fn follow(

@@ -4,7 +4,7 @@ use redis::{Cmd, Value};
 use ringfort_request::redis::keys::{Kind, NAME_BYTES_MAX};
 
 use super::deadlines;
-use super::key::{Key, Stop, Word, command};
+use super::key::{Key, Stop, Word, command, send_halves};
 use super::read::{CHANGING, Pieces, Whole};
 use super::report::Done;
 use super::server::{Answer, Database, Pair, temporary_name};
@@ -20,8 +20,26 @@ pub(super) async fn absent(target: Database<'_>, names: Vec<Word>) -> Result<Vec
     Ok(absent)
 }
 
-/// Writes small keys in one block, which can be repeated. Returns `None` for each key that has failed.
+/// Writes small keys in as few blocks as the target accepts. Returns `None` for each key that has failed.
 pub(super) async fn small(
+    target: Database<'_>,
+    keys: &[Whole],
+    replaces: bool,
+) -> Result<Vec<Option<Done>>, Stop> {
+    let mut results = Vec::new();
+    let mut send = async |run: &[Whole]| {
+        let written = match block(target, run, replaces).await {
+            Err(Stop::TooLarge(_)) if run.len() == 1 => Ok(vec![None]),
+            written => written,
+        };
+        written.map(|written| results.extend(written))
+    };
+    send_halves(keys, &mut send).await?;
+    Ok(results)
+}
+
+/// Writes small keys in one block, which can be repeated.
+async fn block(
     target: Database<'_>,
     keys: &[Whole],
     replaces: bool,
@@ -69,15 +87,18 @@ pub(super) async fn alone(
         Kind::Stream => fill_stream(source, &pieces.key, writer).await,
         _ => fill(&mut pieces, writer).await,
     };
-    match filled {
-        Ok(()) => {}
+    let renamed = match filled {
+        Ok(()) => target.run(|| publish(&pieces.key, temporary, replaces).into()).await,
+        Err(stop) => Err(stop),
+    };
+    let mut answer = match renamed {
+        Ok(answer) => answer,
         Err(fatal @ Stop::Fatal(_)) => return Err(fatal),
         Err(stop) => {
             target.delete(&[temporary]).await?;
             return Err(stop);
         }
-    }
-    let mut answer = target.run(|| publish(&pieces.key, temporary, replaces).into()).await?;
+    };
     published(&mut answer)
         .map_err(|stop| if answer.is_repeated { Stop::Retry(DISTURBED) } else { stop })
 }

@@ -209,20 +209,29 @@ pub(super) fn ids(elements: &[Element]) -> Vec<&Word> {
     elements.iter().map(|element| &element[0]).collect()
 }
 
-/// Sends elements in order, in runs that Ringfort accepts. A run is halved if it is too large, or touches too many pages.
+/// Sends elements in order, in runs that Ringfort accepts.
 pub(super) async fn send_runs(
     elements: &[Element],
     mut send: impl AsyncFnMut(&[Element]) -> Result<(), Stop>,
 ) -> Result<(), Stop> {
     for run in runs(elements, bytes_of) {
-        let mut waiting = vec![run];
-        while let Some(run) = waiting.pop() {
-            match send(run).await {
-                Err(Stop::TooLarge(_)) if run.len() > 1 => {
-                    waiting.extend(run.rchunks(run.len().div_ceil(2)));
-                }
-                result => result?,
+        send_halves(run, &mut send).await?;
+    }
+    Ok(())
+}
+
+/// Sends items in order. They are halved while they are too large for a request or for a cache, or touch too many pages.
+pub(super) async fn send_halves<T>(
+    items: &[T],
+    send: &mut impl AsyncFnMut(&[T]) -> Result<(), Stop>,
+) -> Result<(), Stop> {
+    let mut waiting = vec![items];
+    while let Some(run) = waiting.pop() {
+        match send(run).await {
+            Err(Stop::TooLarge(_)) if run.len() > 1 => {
+                waiting.extend(run.rchunks(run.len().div_ceil(2)));
             }
+            result => result?,
         }
     }
     Ok(())

@@ -8,8 +8,10 @@ use super::extra::Policy;
 use super::key::{Stop, Word, command};
 use super::record::{LeftOut, Origin, Record};
 use super::report::{Direction, Report};
-use super::server::{Address, Credentials, Database, Pair, Remote, Server, field, temporary_name};
-use crate::cluster::{self, Cluster};
+use super::server::{
+    Address, Credentials, Database, Pair, Remote, Server, caches, field, temporary_name,
+};
+use crate::cluster::Cluster;
 use crate::error::Error;
 use crate::host::Host;
 
@@ -225,14 +227,10 @@ impl Transfer {
 
     /// Warns of each cache in a database, and returns the prefixes of the names that the caches cover.
     async fn caches(&self, database: u32) -> Result<Vec<Word>, Error> {
-        let (caches, _) = self.cluster.call(cluster::caches).await?;
-        let (database, mut prefixes) = (keys::key(database, b""), Vec::new());
-        for cache in caches {
-            let prefix = cache.prefix.as_bytes();
-            if prefix.starts_with(&database) || database.starts_with(prefix) {
-                self.host().warn_of_cache(&cache);
-                prefixes.push(prefix.get(database.len()..).unwrap_or_default().into());
-            }
+        let (names, mut prefixes) = (keys::key(database, b""), Vec::new());
+        for cache in caches(&self.cluster, database).await? {
+            self.host().warn_of_cache(&cache);
+            prefixes.push(cache.prefix.as_bytes().get(names.len()..).unwrap_or_default().into());
         }
         Ok(prefixes)
     }

@@ -2,9 +2,10 @@
 
 use bytes::Bytes;
 use redis::{Cmd, Value};
-use ringfort_client::Client;
+use ringfort_client::{Client, Quota};
+use ringfort_request::redis::keys;
 use ringfort_types::request::Consistency;
-use ringfort_types::{Code, Key, Version};
+use ringfort_types::{Cause, Code, Key, Version};
 
 use crate::cluster::Cluster;
 use crate::error::Error;
@@ -20,13 +21,32 @@ pub(super) async fn run(
         body if body.is_empty() => Ok(Bytes::from_static(b"*0\r\n")),
         body => client.redis_call(database, body.into()).await,
     };
-    let (reply, is_repeated) = cluster.call(call).await.map_err(|error| match error.refusal() {
-        Some(refusal) if refusal.code == Code::TooLarge => {
+    let error = match cluster.call(call).await {
+        Ok((reply, is_repeated)) => {
+            return Ok((parse(redis::parse_redis_value(&reply).ok())?, is_repeated));
+        }
+        Err(error) => error,
+    };
+    // A cache makes space for every write, unless the write exceeds a share of its limit, or the cache cannot evict what fills it.
+    let exceeds_cache = error.refusal_cause() == Some(Cause::QuotaExceeded)
+        && caches(cluster, database).await?.iter().any(|cache| cache.blocked_by.is_none());
+    Err(match error.refusal() {
+        Some(refusal) if refusal.code == Code::TooLarge || exceeds_cache => {
             Stop::TooLarge(refusal.detail.to_string())
         }
         _ => Stop::Fatal(error.into()),
-    })?;
-    Ok((parse(redis::parse_redis_value(&reply).ok())?, is_repeated))
+    })
+}
+
+/// The caches that cover a database, or a part of it.
+pub(crate) async fn caches(cluster: &Cluster, database: u32) -> Result<Vec<Quota>, Error> {
+    let ((mut caches, _), names) =
+        (cluster.call(crate::cluster::caches).await?, keys::key(database, b""));
+    caches.retain(|cache| {
+        let prefix = cache.prefix.as_bytes();
+        prefix.starts_with(&names) || names.starts_with(prefix)
+    });
+    Ok(caches)
 }
 
 pub(super) async fn version(cluster: &Cluster, key: Bytes) -> Result<Option<Version>, Error> {

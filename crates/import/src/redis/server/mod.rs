@@ -7,6 +7,7 @@ mod remote;
 
 use std::hash::{BuildHasher, RandomState};
 
+pub(super) use cluster::caches;
 pub(super) use connection::Connection;
 pub use connection::Credentials;
 pub(super) use local::Local;
@@ -16,7 +17,7 @@ pub(super) use remote::{Remote, field};
 use ringfort_request::redis::keys::{self, DATABASES};
 use ringfort_types::Version;
 
-use super::key::{Stop, Word, command, parse};
+use super::key::{Stop, Word, command, parse, send_halves};
 use crate::cluster::Cluster;
 
 /// The names of temporary keys begin with this.
@@ -118,15 +119,11 @@ impl<'a> Database<'a> {
             remote.select(self.number)?;
             return Ok(remote.run(commands)?);
         }
-        let (mut waiting, mut replies) = (vec![commands], Vec::new());
-        while let Some(run) = waiting.pop() {
-            match self.run(|| run.to_vec()).await {
-                Err(Stop::TooLarge(_)) if run.len() > 1 => {
-                    waiting.extend(run.rchunks(run.len().div_ceil(2)));
-                }
-                answer => replies.extend(answer?.replies),
-            }
-        }
+        let mut replies = Vec::new();
+        let mut send = async |run: &[Cmd]| {
+            self.run(|| run.to_vec()).await.map(|answer| replies.extend(answer.replies))
+        };
+        send_halves(commands, &mut send).await?;
         Ok(replies)
     }
 

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use redis::{Cmd, Value};
 
 use super::state::{Entries, Group, Head, Id, Pending, State};
-use crate::redis::key::{Element, Key, Stop, Word, command, send_runs};
+use crate::redis::key::{Element, Key, Stop, Word, command, send_halves, send_runs};
 use crate::redis::server::Database;
 use crate::redis::writer::Writer;
 
@@ -198,10 +198,12 @@ impl Update<'_> {
     ) -> Result<bool, Stop> {
         const BLOCK_COMMANDS: usize = 500;
         let (mut commands, mut is_complete) = (items.map(build).peekable(), true);
+        let mut send = async |block: &[Cmd]| {
+            let replies = self.writer.send(block.to_vec()).await;
+            replies.map(|replies| is_complete &= !replies.contains(&Value::Array(Vec::new())))
+        };
         while commands.peek().is_some() {
-            let replies =
-                self.writer.send(commands.by_ref().take(BLOCK_COMMANDS).collect()).await?;
-            is_complete &= !replies.contains(&Value::Array(Vec::new()));
+            send_halves(&Vec::from_iter(commands.by_ref().take(BLOCK_COMMANDS)), &mut send).await?;
         }
         Ok(is_complete)
     }

@@ -232,18 +232,45 @@ fn signals_that_interrupt_a_read_cause_no_new_copy() {
 
 #[test]
 #[ignore = "needs valkey-server"]
+fn a_small_cache_takes_every_type_and_only_an_oversized_value_is_left_out() {
+    let (home, nodes) = (tempfile::tempdir().unwrap(), single());
+    let shell = Shell::new(home.path(), nodes.ports());
+    let valkey = Valkey::start(&shell, "");
+    valkey.run(
+        r#"EVAL "for i=1,100 do local v=string.rep('x',1e3) redis.call('set',i,v) redis.call('rpush','list',v) redis.call('hset','hash',i,v) end" 0
+        EVAL "for i=1,500 do redis.call('xadd','jobs',i,'a',string.rep('x',200)) end" 0
+        XGROUP CREATE jobs workers 0
+        XREADGROUP GROUP workers ann STREAMS jobs >"#,
+    );
+    for number in [0, 1] {
+        shell.ok(&format!("quota set pages{number} --redis {number} --limit 640KiB --evict"));
+    }
+    shell.ok(&valkey.import("/0")).says("103 equal");
+    let mut import = follow(&shell, &valkey.import("/0 --into 1"));
+    import.signal(Signal::INT).unwrap();
+    assert_exit(&mut import, 0);
+    await_line(&mut import, "103 equal");
+
+    valkey.run("SETRANGE large 100000 x\nSET last 1");
+    let report = shell.run(&valkey.import("/0 -o json")).exits(1).json();
+    assert_eq!(report["imported"], 1);
+    assert_eq!(super::names(&report["not_imported"]), ["large"]);
+}
+
+#[test]
+#[ignore = "needs valkey-server"]
 fn a_cache_may_lose_keys_during_an_import_but_not_get_other_values() {
     let (home, nodes) = (tempfile::tempdir().unwrap(), single());
     let shell = Shell::new(home.path(), nodes.ports());
     let (valkey, cache) = (Valkey::start(&shell, ""), Database::of(&shell, 0));
-    shell.ok("quota set pages --redis 0 --limit 4MiB --evict");
-    valkey.run(r#"EVAL "for i=1,600 do redis.call('set',i,string.rep('x',1e4)) end" 0"#);
+    shell.ok("quota set pages --redis 0 --limit 1MiB --evict");
+    valkey.run(r#"EVAL "for i=1,150 do redis.call('set',i,string.rep('x',1e4)) end" 0"#);
     let mut import = follow(&shell, &valkey.import(""));
     import.signal(Signal::INT).unwrap();
     assert_exit(&mut import, 0);
     let report = shell.ok(&valkey.import(" -o json")).json();
     let [equal, evicted] = ["equal", "evicted"].map(|it| report[it].as_u64().unwrap());
-    assert!(equal + evicted == 600 && evicted > 0, "{report}");
+    assert!(equal + evicted == 150 && evicted > 0, "{report}");
 
     valkey.run("FLUSHALL\nSET page old");
     let mut import = follow(&shell, &valkey.import(" --delete-extra"));

@@ -11,10 +11,10 @@ use crate::output::{self, Format, grouped, span};
 pub(super) fn finish_check(check: &Check, format: Format) -> Exit {
     let period = check.uptime_seconds.map(|seconds| span(seconds.saturating_mul(1000)));
     let summary = format!(
-        "checked {}, and {} that the server has run since its start{}: {}",
+        "checked {}, and {} that the server has run{}: {}",
         keys(check.keys),
         counted(check.commands, "command"),
-        period.map_or_default(|period| format!(" {period} ago")),
+        period.map_or_default(|period| format!(" since its start {period} ago")),
         if check.is_success() { "no problem found" } else { "not everything is known to work" }
     );
     match format {

@@ -23,6 +23,7 @@ pub(super) fn check(remote: &Remote, info: &str, check: &mut Check) -> Result<()
             "Redis 6 does not count subcommands, such as CLIENT PAUSE, so they are not checked";
         check.add(Severity::Note, "command", message);
     }
+    check_coverage(info, check);
     let mut administrative = Vec::new();
     for (name, calls) in used.into_iter().filter(|(name, _)| !is_supported(name)) {
         let shown = name.replace('|', " ").to_uppercase();
@@ -43,6 +44,22 @@ pub(super) fn check(remote: &Remote, info: &str, check: &mut Check) -> Result<()
         check.add(Severity::Note, "command", message);
     }
     Ok(())
+}
+
+/// Names the commands of applications that the statistics of this server lack.
+fn check_coverage(info: &str, check: &mut Check) {
+    if field(info, "role") == Some("slave") {
+        let message = "the server is a replica, which sees only the effects of the commands that its primary runs, so check the primary too";
+        check.add(Severity::Unknown, "command", message);
+    } else if field(info, "connected_slaves").is_some_and(|count| count != "0") {
+        let message = "the commands that clients send to replicas are not checked";
+        check.add(Severity::Note, "command", message);
+    }
+    if field(info, "cmdstat_config|resetstat").is_some() {
+        let message = "the commands before the last CONFIG RESETSTAT are not checked";
+        check.add(Severity::Note, "command", message);
+        check.uptime_seconds = None;
+    }
 }
 
 /// The command in a line of `INFO commandstats`, and its successful calls. `None`: the command has never worked on this server either.
@@ -81,6 +98,18 @@ mod tests {
         let lacking = UNSUPPORTED.iter().flat_map(|(_, names)| names.split(' '));
         assert!(!lacking.chain(["JSON.SET", "client|pause", ""]).any(is_supported));
         assert!(["xgroup|create", "client|list", "xinfo|help"].into_iter().all(is_supported));
+    }
+
+    #[test]
+    fn a_replica_cannot_vouch_for_the_commands_of_its_primary() {
+        let judged = |info| {
+            let mut check = Check::default();
+            check_coverage(info, &mut check);
+            (check.is_success(), check.findings.len())
+        };
+        assert_eq!(judged("role:master\r\nconnected_slaves:0"), (true, 0));
+        assert_eq!(judged("connected_slaves:2\r\ncmdstat_config|resetstat:calls=1"), (true, 2));
+        assert_eq!(judged("role:slave\r\nconnected_slaves:0"), (false, 1));
     }
 
     #[test]

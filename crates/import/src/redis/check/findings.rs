@@ -28,8 +28,9 @@ pub struct Finding {
 pub struct Check {
     /// The number of keys that were read.
     pub keys: u64,
-    /// The number of different commands that the server has run since its start.
+    /// The number of different commands that the server has run.
     pub commands: u64,
+    /// The time that those commands cover. `None`: it is unknown, for example because the statistics were reset.
     pub uptime_seconds: Option<u64>,
     /// The most severe findings come first.
     pub findings: Vec<Finding>,

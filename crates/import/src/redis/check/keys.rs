@@ -67,13 +67,20 @@ async fn problems_among(
         match described {
             Ok(key) if key.kind == Kind::String => results.push((key.name, fits(key.length))),
             Ok(key) if key.is_small() => small.push(key),
-            Ok(key) => results.push((name.clone(), check_large(database, key).await)),
+            Ok(key) => results.push((name.clone(), check_alone(database, key).await)),
             Err(stop) => results.push((name.clone(), Err(stop))),
         }
     }
     for keys in runs(&small, |key| key.bytes + key.name.len()) {
-        let read = read::small(database, keys).await?.into_iter();
-        results.extend(read.map(|(key, elements)| (key.name, all_fit(&elements))));
+        let mut read = read::small(database, keys).await?.into_iter().peekable();
+        for key in keys {
+            // A key is left out if it has changed meanwhile, or if the server has refused to return it.
+            let result = match read.next_if(|whole| whole.0.name == key.name) {
+                Some((_, elements)) => all_fit(&elements),
+                None => check_alone(database, key.clone()).await,
+            };
+            results.push((key.name.clone(), result));
+        }
     }
     let problem = |(name, result)| match result {
         Ok(()) | Err(Stop::Gone) => None,
@@ -83,7 +90,7 @@ async fn problems_among(
     results.into_iter().filter_map(problem).collect()
 }
 
-async fn check_large(database: Database<'_>, key: Key) -> Result<(), Stop> {
+async fn check_alone(database: Database<'_>, key: Key) -> Result<(), Stop> {
     let mut pieces = Pieces::unwatched(database, key);
     while let Some(elements) = pieces.next().await? {
         all_fit(&elements)?;

@@ -21,6 +21,9 @@ fn a_check_needs_no_cluster_changes_nothing_and_names_each_problem() {
             assert!(text.contains(words), "{text}");
         }
     }
+    valkey.run("ACL SETUSER blind on >pw ~* +@all -lrange");
+    let unread = shell.run(&check.replace("//", "//blind:pw@")).exits(1);
+    assert!(unread.text().contains("\"b\" of database 0 cannot be copied: NOPERM"), "{unread:?}");
     let library = r##""#!lua name=shop\nredis.register_function('f', function() return 1 end)""##;
     let long = library.replace("shop", "long").replace("'f'", "'g'");
     valkey.run(&format!(

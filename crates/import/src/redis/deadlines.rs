@@ -100,7 +100,7 @@ fn is_unknown_command(stop: &Stop) -> bool {
 }
 
 fn may_have(database: Database<'_>) -> bool {
-    !matches!(database.server, Server::Remote(remote) if !remote.has_field_expiry)
+    !matches!(database.server, Server::Remote(remote) if !remote.has_field_expiry.get())
 }
 
 fn ttls_of(reply: Option<Value>, count: usize) -> Result<Vec<i64>, Stop> {

@@ -13,9 +13,12 @@ use crate::redis::key::{Stop, Word, command};
 use crate::redis::server::{Connection, Remote, Scan, field};
 
 /// The lines of `INFO` that begin with these words change if the source's keys may have changed without a notification.
+///
+/// `master_replid` is not among them, because it also changes when the first replica or a backup tool connects. A server that has been a
+/// replica in the meantime keeps its earlier id in `master_replid2`.
 const GAPS: [(&[&str], &str); 3] = [
     (
-        &["run_id:", "role:", "master_replid:"],
+        &["run_id:", "role:", "master_replid2:", "cmdstat_replicaof:", "cmdstat_slaveof:"],
         "the source's role or history of replication has changed",
     ),
     (&["cmdstat_config|resetstat:"], "the source's statistics were reset"),

@@ -129,7 +129,8 @@ impl Follower<'_> {
         self.pass(Pass::Update, "comparing").await?;
         let (pass_time, pass_keys) = (began.elapsed(), self.count());
         self.round().await?;
-        self.supervisor.handle_copied(&self.report());
+        let report = self.report().await?;
+        self.supervisor.handle_copied(&report);
         self.keep_up().await?;
         let is_cheap = pass_time < LAST_PASS_MAX && self.count() <= 2 * pass_keys + BATCH_KEYS;
         if self.changes.is_some() && (is_cheap || self.lacks_keys().await?) {
@@ -196,7 +197,7 @@ impl Follower<'_> {
             began = Instant::now();
             let round = self.round().await?;
             if round.changes == 0 || began > deadline {
-                let mut report = self.report();
+                let mut report = self.report().await?;
                 let reason = "a client still writes to it in the source";
                 report.different.extend(round.examples.into_iter().map(|key| (key, reason.into())));
                 return Ok(report);
@@ -344,14 +345,14 @@ impl Follower<'_> {
         self.replicas.iter().map(Replica::count).sum()
     }
 
-    fn report(&self) -> Report {
+    async fn report(&self) -> Result<Report, Stop> {
         let mut report = Report::new(Direction::Import);
         report.remedy = Some(
             "To overwrite Ringfort's keys, import again with --follow --replace --delete-extra, and stop all writers before you end that import.",
         );
         for replica in &self.replicas {
-            replica.add_to(&mut report);
+            replica.add_to(&mut report, self.transfer.pattern()).await?;
         }
-        report
+        Ok(report)
     }
 }

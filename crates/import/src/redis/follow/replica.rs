@@ -170,10 +170,13 @@ impl<'a> Replica<'a> {
 
     /// Whether Ringfort has fewer keys than the import has left there, for example after an eviction on a full node. A cache may lack keys.
     pub(super) async fn lacks_keys(&self, pattern: &str) -> Result<bool, Stop> {
+        Ok(!self.policy.is_cached(b"") && self.count_missing(pattern).await? > 0)
+    }
+
+    /// The number of keys that the import has left in Ringfort, and that are gone before their time.
+    async fn count_missing(&self, pattern: &str) -> Result<usize, Stop> {
         let (target, mut found) = (self.pair.target, 0);
-        if self.policy.is_cached(b"") {
-            return Ok(false);
-        } else if pattern == "*" && self.extra.remaining == 0 && self.count() <= COUNTED_KEYS_MAX {
+        if pattern == "*" && self.extra.remaining == 0 && self.count() <= COUNTED_KEYS_MAX {
             found = target.ask(redis::cmd("DBSIZE")).await?;
         } else {
             let mut scan = target.scan(pattern);
@@ -181,18 +184,23 @@ impl<'a> Replica<'a> {
                 found += names.iter().filter(|name| self.ledger.has(name)).count();
             }
         }
-        Ok(found < self.ledger.count(Instant::now() + JITTER))
+        Ok(self.ledger.count(Instant::now() + JITTER).saturating_sub(found))
     }
 
-    pub(super) fn add_to(&self, report: &mut Report) {
-        report.count(Done::Copied, self.count());
-        report.count(Done::Equal, self.count());
+    pub(super) async fn add_to(&self, report: &mut Report, pattern: &str) -> Result<(), Stop> {
+        let evicted =
+            if self.policy.caches.is_empty() { 0 } else { self.count_missing(pattern).await? };
+        let copied = self.count();
+        report.count(Done::Copied, copied);
+        report.count(Done::Equal, copied.saturating_sub(evicted));
+        report.count(Done::Evicted, evicted);
         report.extra.add(self.extra);
         for (name, reason) in &self.problems {
             report.count(Done::Kept, usize::from(reason == KEPT));
             let list = if reason == KEPT { &mut report.different } else { &mut report.not_copied };
             list.insert((self.pair.source.number, name.clone()), reason.clone());
         }
+        Ok(())
     }
 
     /// Takes each name with its key in the source and in Ringfort. Returns the names that have to be tried alone.

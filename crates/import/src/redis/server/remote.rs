@@ -50,7 +50,7 @@ pub(crate) struct Remote {
     pub(crate) run_id: Option<String>,
     pub(crate) is_ringfort: bool,
     /// Whether the server can give the fields of a hash their own times to live.
-    pub(crate) has_field_expiry: bool,
+    pub(crate) has_field_expiry: Cell<bool>,
 }
 
 impl Remote {
@@ -66,16 +66,13 @@ impl Remote {
             address: address.info.addr().to_string(),
             run_id: None,
             is_ringfort: false,
-            has_field_expiry: false,
+            has_field_expiry: Cell::new(false),
         };
         remote.connection.replace(Some(remote.open(SILENCE_MAX)?));
         let info = remote.check_server()?;
         remote.run_id = field(&info, "run_id").map(str::to_owned);
         remote.is_ringfort = field(&info, "server_name") == Some("ringfort");
-        // A server that does not know the command answers `ERR`.
-        let probe = remote.run(&[command("HTTL", ("ringfort-import", "FIELDS", 1, ""))])?;
-        remote.has_field_expiry =
-            !matches!(&probe[..], [Value::ServerError(it)] if it.code() == "ERR");
+        remote.probe_field_expiry()?;
         Ok(remote)
     }
 
@@ -87,7 +84,9 @@ impl Remote {
             return Err(self.refusal("is now a node of Ringfort"));
         }
         // `INFO` also works while the server loads its keys.
-        self.run(&[redis::cmd("DBSIZE")]).map(drop)
+        self.run(&[redis::cmd("DBSIZE")])?;
+        // After a failover or a restart, the server may have another version.
+        self.probe_field_expiry()
     }
 
     /// Opens a further connection, which fails after `silence` without progress.
@@ -188,6 +187,14 @@ impl Remote {
         let (Self { role, address, .. }, error) = (self, escape(error.to_string().as_bytes()));
         let verb = if *role == "source" { "read" } else { "written" };
         Error::Failed(format!("the {role} {address} cannot be {verb}: {error}"))
+    }
+
+    fn probe_field_expiry(&self) -> Result<(), Error> {
+        // A server that does not know the command answers `ERR`.
+        let probe = self.run(&[command("HTTL", ("ringfort-import", "FIELDS", 1, ""))])?;
+        self.has_field_expiry
+            .set(!matches!(&probe[..], [Value::ServerError(it)] if it.code() == "ERR"));
+        Ok(())
     }
 
     /// Returns the reply to `INFO`.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ringfort_testkit::{Process, Signal};
+use ringfort_testkit::{Process, RedisClient, Signal};
 
 use super::{GROUPS, Valkey};
 use crate::command_line::backup::support::{Shell, single, until};
@@ -232,6 +232,25 @@ fn signals_that_interrupt_a_read_cause_no_new_copy() {
 
 #[test]
 #[ignore = "needs valkey-server"]
+fn a_new_replica_causes_no_new_copy_but_a_moment_as_a_replica_does() {
+    let (home, nodes) = (tempfile::tempdir().unwrap(), single());
+    let shell = Shell::new(home.path(), nodes.ports());
+    let [valkey, other] = [(); 2].map(|()| Valkey::start(&shell, "--repl-diskless-sync-delay 0"));
+    let database = Database::of(&shell, 0);
+    let mut import = follow(&shell, &valkey.import(""));
+    other.run(&format!("REPLICAOF 127.0.0.1 {}", valkey.port));
+    let mut client = RedisClient::connect(other.port, None).unwrap();
+    until("the replica", || client.call("ROLE").unwrap().contains("connected"));
+    change(&valkey, database, "SET a 1");
+    assert!(!import.log_text().contains("copies again"), "{}", import.log_text());
+    valkey.run(&format!("REPLICAOF 127.0.0.1 {}\nREPLICAOF NO ONE", other.port));
+    await_line(&mut import, "copies again");
+    import.signal(Signal::INT).unwrap();
+    assert_exit(&mut import, 0);
+}
+
+#[test]
+#[ignore = "needs valkey-server"]
 fn a_small_cache_takes_every_type_and_only_an_oversized_value_is_left_out() {
     let (home, nodes) = (tempfile::tempdir().unwrap(), single());
     let shell = Shell::new(home.path(), nodes.ports());
@@ -268,6 +287,7 @@ fn a_cache_may_lose_keys_during_an_import_but_not_get_other_values() {
     let mut import = follow(&shell, &valkey.import(""));
     import.signal(Signal::INT).unwrap();
     assert_exit(&mut import, 0);
+    await_line(&mut import, "evicted from a cache");
     let report = shell.ok(&valkey.import(" -o json")).json();
     let [equal, evicted] = ["equal", "evicted"].map(|it| report[it].as_u64().unwrap());
     assert!(equal + evicted == 150 && evicted > 0, "{report}");

@@ -252,6 +252,7 @@ def job_queue(streams: StreamsStub) -> None:
     discarded = streams.Discard(ids, timeout=TIMEOUT).found
     print("retried and acknowledged:", *acknowledged, "left to discard:", *discarded)
     look_at_the_rest(streams, stream, group)
+    discard_what_was_seen(streams, stream, group)
     clean_up(streams, stream, group)
 
 
@@ -265,6 +266,19 @@ def look_at_the_rest(streams: StreamsStub, stream: bytes, group: str) -> None:
     retried = streams.RetryAll(all_dead, timeout=TIMEOUT).count
     discarded = streams.DiscardAll(all_dead, timeout=TIMEOUT).count
     print("dead jobs retried:", retried, "and discarded:", discarded)
+
+
+def discard_what_was_seen(streams: StreamsStub, stream: bytes, group: str) -> None:
+    """Looks a job up by its id. A discard that expects a dead job spares this delayed job."""
+    name = streams_pb2.MessageState.Name
+    find = streams_pb2.FindMessageRequest(stream=stream, id=2)
+    found = streams.FindMessage(find, timeout=TIMEOUT)
+    request = streams_pb2.ConditionalRequest(stream=stream, group=group, ids=[2])
+    request.if_state, request.if_generation = streams_pb2.MESSAGE_STATE_DEAD, found.generation
+    retried = streams.RetryIf(request, timeout=TIMEOUT).count
+    refused = streams.DiscardIf(request, timeout=TIMEOUT).refused[0]
+    print("found:", name(found.groups[0].state), "retried:", retried)
+    print("not discarded:", refused.id, name(refused.state))
 
 
 def clean_up(streams: StreamsStub, stream: bytes, group: str) -> None:

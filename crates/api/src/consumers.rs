@@ -10,9 +10,10 @@ use futures_util::future::join_all;
 use ringfort_auth::Verb;
 use ringfort_request::{
     Cause, Claim, Claimable, Claimed, Code, Configured, Consume, ConsumeStep, Context, DeadSettled,
-    GroupInfo, GroupListing, GroupSettings, GroupUpdate, Identity, List, MESSAGES_BYTES, Matched,
-    MessagesRead, Operation, Refusal, RetryOf, SHORT_ERROR_BYTES, SettleDead, StreamAnswer,
-    StreamDeleted, StreamInfo, StreamPart, StreamRead, StreamState, Trim, Trimmed, Write,
+    GroupInfo, GroupListing, GroupSettings, GroupUpdate, Identity, List, Located, MESSAGES_BYTES,
+    Matched, MessagesRead, Operation, Refusal, RetryOf, SHORT_ERROR_BYTES, SettleDead,
+    StreamAnswer, StreamDeleted, StreamInfo, StreamPart, StreamRead, StreamState, Trim, Trimmed,
+    Write,
 };
 use ringfort_types::{Key, Monotonic, Outcome};
 
@@ -101,6 +102,20 @@ impl<B: Keys> Consumer<'_, B> {
             self.follow(StreamRead { part: Some(part), limit, ..StreamRead::default() }).await?;
         check_exists(&listed.stream)?;
         listed.group.is_some().then_some(listed).ok_or_else(no_group)
+    }
+
+    /// The state of a message in each group.
+    pub(crate) async fn locate(&self, id: u64) -> Result<Located, Refusal> {
+        self.access.caller()?.check(Verb::Write, self.name.as_bytes())?;
+        let read = StreamRead { part: Some(StreamPart::Locate(id)), ..StreamRead::default() };
+        let located: Located = self.follow(read).await?;
+        check_exists(&located.stream)?;
+        let last = located.stream.last_id;
+        let detail = || format!("the stream has no message {id}: its last id is {last}");
+        (1..=last)
+            .contains(&id)
+            .then_some(located)
+            .ok_or_else(|| Refusal::new(Code::KeyNotFound, detail()))
     }
 
     /// Creates a missing group only if `may_create` is true, and only until the claim has seen the group.
@@ -296,7 +311,8 @@ impl<B: Keys> Consumer<'_, B> {
         if let Some(ConsumeStep::Release(release)) = &mut consume.step {
             release.cut_error(SHORT_ERROR_BYTES);
         }
-        self.write(consume, identity).await
+        let (answer, replayed) = self.write::<Matched>(consume, identity).await?;
+        if answer.is_replaced { Err(replaced()) } else { Ok((answer, replayed)) }
     }
 
     /// Retries or discards all dead messages, and returns their number. With an identity, every step is remembered, as in a trim.
@@ -305,13 +321,15 @@ impl<B: Keys> Consumer<'_, B> {
     pub(crate) async fn settle_dead(
         &self,
         group: Bytes,
-        is_retry: bool,
+        all: SettleDead,
         identity: Identity,
     ) -> Result<u64, Refusal> {
         let is_remembered = identity != Identity::None;
-        let all = SettleDead { is_retry, last: u64::MAX, ..SettleDead::default() };
         let DeadSettled { stream, number, mut count, mut next } =
             self.step(group.clone(), ConsumeStep::SettleDead(all), identity).await?;
+        if ![0, stream.generation].contains(&all.generation) {
+            return Err(replaced());
+        }
         check_exists(&stream)?;
         let (number, generation) = (number.ok_or_else(no_group)?, stream.generation);
         while let Some(after) = next {
@@ -319,7 +337,7 @@ impl<B: Keys> Consumer<'_, B> {
             let identity =
                 if is_remembered { Identity::IdempotencyKey(key.into()) } else { Identity::None };
             let step = ConsumeStep::SettleDead(SettleDead {
-                is_retry,
+                is_retry: all.is_retry,
                 after,
                 last: stream.last_id,
                 generation,
@@ -511,6 +529,11 @@ fn note_group(may_create: &mut bool, group_exists: bool) -> Result<(), Refusal> 
     }
     *may_create = !group_exists;
     Ok(())
+}
+
+fn replaced() -> Refusal {
+    let detail = "the stream was deleted, created again or restored since it was read, so nothing was changed: look at its messages again";
+    Refusal::not_applied(Code::PreconditionFailed, detail)
 }
 
 fn no_group() -> Refusal {

@@ -182,6 +182,8 @@ pub(crate) const ASKED: &[(&str, &str, &str, &str, &str)] = &[
         "",
         "",
     ),
+    ("/v1/streams/{name}/messages/{id}", "GET", "/v1/streams/a/messages/1", "", ""),
+    ("/v1/streams/{name}/messages/{id}", "GET", "/v1/streams/LONG/messages/1", "", ""),
     ("/v1/streams/{name}/groups/{group}/dead", "GET", "/v1/streams/a/groups/g/dead", "", ""),
     ("/v1/streams/{name}/groups/{group}/dead", "GET", "/v1/streams/LONG/groups/g/dead", "", ""),
     ("/v1/streams/{name}/groups/{group}/backlog", "GET", "/v1/streams/a/groups/g/backlog", "", ""),

@@ -274,11 +274,16 @@ fn refusals(path: &str, method: &str) -> Vec<Code> {
         codes.extend_from_slice(match (method, path.rsplit('/').next().unwrap()) {
             ("POST", "{name}") => &[IdempotencyMismatch, StorageFull],
             ("POST", "streams") => &[IdempotencyMismatch, StorageFull, KeyNotFound, HistoryGone],
-            ("POST", "trim" | "retry" | "discard") => &[IdempotencyMismatch, KeyNotFound],
+            ("POST", "trim") => &[IdempotencyMismatch, KeyNotFound],
+            ("POST", "retry" | "discard") => {
+                &[IdempotencyMismatch, KeyNotFound, Code::PreconditionFailed]
+            }
             ("POST", "ack" | "extend" | "release") => &[IdempotencyMismatch],
             ("PUT" | "PATCH", _) => &[StorageFull],
             ("GET", "watch" | "channels" | "{name}") => &[HistoryGone],
-            (_, "info" | "backlog" | "delayed" | "pending" | "waiting" | "dead") => &[KeyNotFound],
+            (_, "info" | "{id}" | "backlog" | "delayed" | "pending" | "waiting" | "dead") => {
+                &[KeyNotFound]
+            }
             _ => &[],
         });
     } else if !path.contains("cluster") {

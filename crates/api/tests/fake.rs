@@ -299,8 +299,9 @@ impl Keys for Fake {
         let is_of_group =
             !matches!(read.part, None | Some(StreamPart::After(_) | StreamPart::Claimable(_)));
         let groups = vec![Default::default(); usize::from(is_of_group)];
-        Ok(StreamInfo { stream: StreamState { first_id: 1, ..StreamState::default() }, groups }
-            .into())
+        let last_id = u64::from(matches!(read.part, Some(StreamPart::Locate(_))));
+        let stream = StreamState { first_id: 1, last_id, ..StreamState::default() };
+        Ok(StreamInfo { stream, groups }.into())
     }
 
     async fn get(&self, context: &Context, get: Get) -> Result<GetResult, Refusal> {

@@ -91,6 +91,7 @@ pub use calls::keys::{
 };
 pub use calls::local_copy::LocalCopy;
 pub use calls::lock::{Lock, LockError, LockOptions};
+pub use calls::message_states::{FoundMessage, MessageCondition, MessageInGroup, RefusedMessage};
 pub use calls::messages::{Claimed, Delivery, Message, MessageStream, Messages};
 pub use calls::queues::{
     ConfiguredGroup, GroupMessage, GroupOptions, GroupPage, GroupStart, Trim, Trimmed,
@@ -116,7 +117,7 @@ pub use gateway::Gateway;
 pub use gateway::scan::GatewayScan;
 pub use hook::CallReport;
 pub use options::Options;
-pub use ringfort_request::status;
+pub use ringfort_request::{MessageState, status};
 pub use ringfort_types::{Cause, Code, Key, Outcome, Refusal, Version};
 pub use routing::node_address::NodeAddress;
 pub use routing::{Health, NodeHealth};

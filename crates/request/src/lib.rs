@@ -16,6 +16,7 @@ pub mod floor;
 mod follow;
 mod history;
 mod jump;
+mod message_state;
 mod messages;
 mod mirror;
 mod operation;
@@ -51,6 +52,7 @@ pub use fingerprint::Seen;
 pub use follow::{Follow, Followed};
 pub use history::{Change, ChangeKind, HistoryPage, HistoryRead, Origin, Selector};
 pub use jump::{VERSION_JUMP, version_at, version_floor};
+pub use message_state::{MessageState, SettleIf};
 pub use messages::{
     Ack, BACKOFF_MS_MAX, Claim, Consume, ConsumeStep, ERROR_BYTES_MAX, Extend, GROUP_BYTES_MAX,
     GROUPS_MAX, GroupCursor, GroupPage, GroupSettings, GroupUpdate, JobEnd, JobFailure, JobState,
@@ -84,8 +86,8 @@ pub use stages::{Stage, Stages};
 pub use status::ReadyCheck;
 pub use stream::{Credit, Scan, StreamEvent};
 pub use stream_answers::{
-    Claimable, Claimed, Configured, DeadSettled, GroupInfo, GroupListing, Matched, Message,
-    MessagesRead, StreamAnswer, StreamDeleted, StreamInfo, StreamState, Trimmed,
+    Claimable, Claimed, Configured, DeadSettled, GroupInfo, GroupListing, Located, Matched,
+    Message, MessagesRead, StreamAnswer, StreamDeleted, StreamInfo, StreamState, Trimmed,
 };
 pub use trace::{Trace, TraceParent};
 pub use transient::RetryOf;

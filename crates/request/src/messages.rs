@@ -6,6 +6,8 @@ use std::str::FromStr;
 use bytes::Bytes;
 use ringfort_types::FeatureLevel;
 
+use crate::message_state::{MessageState, SettleIf};
+
 /// The most messages of one read, claim or acknowledgement, and the most that are pending in a group.
 pub const MESSAGES_MAX: u32 = 1000;
 /// The answer to a read or a claim ends with the message that reaches this size.
@@ -32,7 +34,7 @@ pub struct StreamRead {
     #[prost(uint32, tag = 2)]
     pub limit: u32,
     /// `None`: the state of the stream and of its groups.
-    #[prost(oneof = "StreamPart", tags = "3, 4, 5, 6, 8, 9, 10, 11")]
+    #[prost(oneof = "StreamPart", tags = "3, 4, 5, 6, 8, 9, 10, 11, 12")]
     pub part: Option<StreamPart>,
     /// The read does not wait if the stream has another generation than this. 0 stands for any generation.
     #[prost(uint64, tag = 7)]
@@ -43,8 +45,11 @@ impl StreamRead {
     /// The feature level that the leader must know. `None`: every supported level has this read.
     #[must_use]
     pub fn level(&self) -> Option<FeatureLevel> {
-        matches!(self.part, Some(StreamPart::ClaimableExisting(_)))
-            .then_some(FeatureLevel::GROUP_UPDATES)
+        match self.part {
+            Some(StreamPart::ClaimableExisting(_)) => Some(FeatureLevel::GROUP_UPDATES),
+            Some(StreamPart::Locate(_)) => Some(FeatureLevel::JOB_CONDITIONS),
+            _ => None,
+        }
     }
 }
 
@@ -75,6 +80,9 @@ pub enum StreamPart {
     /// As `Claimable`, but the read does not wait if the group does not exist.
     #[prost(bytes = "bytes", tag = 11)]
     ClaimableExisting(Bytes),
+    /// The state of the message with this id in each group.
+    #[prost(uint64, tag = 12)]
+    Locate(u64),
 }
 
 /// The states of a group's messages that can be listed.
@@ -85,6 +93,18 @@ pub enum JobState {
     Pending,
     Waiting,
     Dead,
+}
+
+impl From<JobState> for MessageState {
+    fn from(state: JobState) -> Self {
+        match state {
+            JobState::Backlog => Self::Backlog,
+            JobState::Delayed => Self::Delayed,
+            JobState::Pending => Self::Pending,
+            JobState::Waiting => Self::Waiting,
+            JobState::Dead => Self::Dead,
+        }
+    }
 }
 
 /// One page of a listing of a group's messages.
@@ -139,7 +159,7 @@ pub struct Consume {
     #[prost(bytes = "bytes", tag = 1)]
     pub group: Bytes,
     /// The step to execute. `None` deletes the group, or the whole stream if `group` is empty.
-    #[prost(oneof = "ConsumeStep", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 15, 16")]
+    #[prost(oneof = "ConsumeStep", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 15, 16, 17")]
     pub step: Option<ConsumeStep>,
     /// The wall clock of the node that took the request, or 0. The time only labels failures, and decides nothing.
     #[prost(uint64, tag = 14)]
@@ -168,8 +188,13 @@ impl Consume {
     /// level has this step.
     #[must_use]
     pub fn level(&self) -> Option<FeatureLevel> {
-        matches!(self.step, Some(ConsumeStep::ClaimExisting(_) | ConsumeStep::Update(_)))
-            .then_some(FeatureLevel::GROUP_UPDATES)
+        match self.step {
+            Some(ConsumeStep::ClaimExisting(_) | ConsumeStep::Update(_)) => {
+                Some(FeatureLevel::GROUP_UPDATES)
+            }
+            Some(ConsumeStep::SettleIf(_)) => Some(FeatureLevel::JOB_CONDITIONS),
+            _ => None,
+        }
     }
 }
 
@@ -215,6 +240,9 @@ pub enum ConsumeStep {
     /// Creates the group, or changes some of its settings.
     #[prost(message, tag = 16)]
     Update(GroupUpdate),
+    /// As `Retry` or `Discard`, with a condition.
+    #[prost(message, tag = 17)]
+    SettleIf(SettleIf),
 }
 
 /// Retries or discards the first dead messages in a range of ids.

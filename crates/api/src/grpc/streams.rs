@@ -7,7 +7,7 @@ use http::header::{CONTENT_TYPE, HeaderValue};
 use prost::Message;
 use ringfort_request::{
     Ack, Claim, Code, ConsumeStep, Context, Done, Extend, GroupSettings, GroupUpdate, JobState,
-    MESSAGES_MAX, Receipt, Refusal, Release, StreamInfo, Trim,
+    MESSAGES_MAX, MessageState, Receipt, Refusal, Release, StreamInfo, Trim,
 };
 use ringfort_types::Key;
 
@@ -21,7 +21,7 @@ use crate::http::connection::link::{Link, closing};
 use crate::http::protobuf;
 use crate::rules::operation::{check_ttl, stream_name};
 use crate::rules::outcome::mixed_up;
-use crate::rules::streams::{self, LIMIT_DEFAULT, PAGE_STREAMS_MAX, WAIT_MAX};
+use crate::rules::streams::{self, Expected, LIMIT_DEFAULT, PAGE_STREAMS_MAX, WAIT_MAX};
 use crate::upstream::{Upstream, refusal_of};
 use crate::{Keys, OperationKind, Watchers};
 
@@ -159,12 +159,19 @@ impl<B: Keys> StreamsCaller<'_, B> {
             "ListDead" => self.list(decode(request)?, JobState::Dead).await?.encode_to_vec(),
             "RetryAll" | "DiscardAll" => {
                 let v1::AllDeadRequest { stream, group, idempotency_key } = decode(request)?;
-                let (group, identity) =
-                    (streams::group(group.into())?, fields::identity(&idempotency_key, [0; 3])?);
-                let count =
-                    self.of(stream)?.settle_dead(group, method == "RetryAll", identity).await?;
+                let request = v1::ConditionalRequest {
+                    stream,
+                    group,
+                    idempotency_key,
+                    all: true,
+                    ..Default::default()
+                };
+                let count = self.settle(request, method == "RetryAll").await?.count;
                 v1::AllDeadResponse { count }.encode_to_vec()
             }
+            "RetryIf" => self.settle(decode(request)?, true).await?.encode_to_vec(),
+            "DiscardIf" => self.settle(decode(request)?, false).await?.encode_to_vec(),
+            "FindMessage" => self.find(decode(request)?).await?.encode_to_vec(),
             _ => {
                 let (stream, group, step, key) = step_of(method, request)?;
                 let group = streams::group(group.into())?;
@@ -318,22 +325,76 @@ impl<B: Keys> StreamsCaller<'_, B> {
         let page = streams::page(state, streams::group(request.group.into())?, &cursor)?;
         let listed =
             self.of(request.stream)?.list(page, limit(request.limit, LIMIT_DEFAULT)?).await?;
-        let items = listed.items.iter().map(|item| v1::list_deliveries_response::Item {
-            id: item.id,
-            deliveries: item.deliveries,
-            lease: (state == JobState::Pending).then(|| duration(item.lease_ms)),
-            delay: matches!(state, JobState::Waiting | JobState::Delayed)
-                .then(|| duration(item.delay_ms)),
-            error: item.failure.as_ref().and_then(streams::error_of).unwrap_or_default().into(),
-            failed_at_unix_ms: item
-                .failure
-                .as_ref()
-                .and_then(|failure| failure.unix_ms)
-                .unwrap_or(0),
-        });
+        let items = listed.items.iter().map(|message| item(message, state.into())).collect();
         let (next_after, next_cursor) =
             listed.next.map_or_default(|next| (next.id, next.to_string()));
-        Ok(v1::ListDeliveriesResponse { items: items.collect(), next_after, next_cursor })
+        let generation = listed.stream.generation;
+        Ok(v1::ListDeliveriesResponse { items, next_after, next_cursor, generation })
+    }
+
+    async fn find(
+        &self,
+        request: v1::FindMessageRequest,
+    ) -> Result<v1::FindMessageResponse, Refusal> {
+        let located = self.of(request.stream)?.locate(request.id).await?;
+        let groups =
+            located.groups.iter().map(|(name, message)| v1::find_message_response::Group {
+                name: String::from_utf8_lossy(name).into_owned(),
+                // The public schema gives the states the same numbers.
+                state: message.state,
+                item: Some(item(message, message.state())),
+            });
+        Ok(v1::FindMessageResponse {
+            generation: located.stream.generation,
+            stored: located.is_stored,
+            groups: groups.collect(),
+        })
+    }
+
+    async fn settle(
+        &self,
+        request: v1::ConditionalRequest,
+        is_retry: bool,
+    ) -> Result<v1::ConditionalResponse, Refusal> {
+        let state = request.if_state.map(|state| MessageState::try_from(state).unwrap_or_default());
+        let expected = Expected { state, generation: request.if_generation };
+        let (consumer, group) = (self.of(request.stream)?, streams::group(request.group.into())?);
+        let identity = fields::identity(&request.idempotency_key, [0; 3])?;
+        if request.all {
+            if !request.ids.is_empty() {
+                return Err(invalid("the request takes either ids or all"));
+            }
+            let count = consumer.settle_dead(group, expected.all_dead(is_retry)?, identity).await?;
+            return Ok(v1::ConditionalResponse { count, refused: Vec::new() });
+        }
+        let step = expected.step(is_retry, request.ids.clone())?;
+        let (answer, _) = consumer.change(group, step, identity).await?;
+        let mut response = v1::ConditionalResponse::default();
+        for (id, refused) in request.ids.into_iter().zip(answer.refusals()) {
+            match refused.map(i32::from) {
+                None => response.count += 1,
+                Some(state) => {
+                    response.refused.push(v1::conditional_response::Refused { id, state })
+                }
+            }
+        }
+        Ok(response)
+    }
+}
+
+fn item(
+    message: &ringfort_request::Message,
+    state: MessageState,
+) -> v1::list_deliveries_response::Item {
+    let failure = message.failure.as_ref();
+    v1::list_deliveries_response::Item {
+        id: message.id,
+        deliveries: message.deliveries,
+        lease: (state == MessageState::Pending).then(|| duration(message.lease_ms)),
+        delay: matches!(state, MessageState::Waiting | MessageState::Delayed)
+            .then(|| duration(message.delay_ms)),
+        error: failure.and_then(streams::error_of).unwrap_or_default().into(),
+        failed_at_unix_ms: failure.and_then(|failure| failure.unix_ms).unwrap_or(0),
     }
 }
 
@@ -379,8 +440,7 @@ fn step_of(method: &str, request: Bytes) -> Result<(Bytes, String, ConsumeStep, 
         }
         "Retry" | "Discard" => {
             let v1::IdsRequest { stream, group, ids, idempotency_key } = decode(request)?;
-            let step = if method == "Retry" { ConsumeStep::Retry } else { ConsumeStep::Discard };
-            (stream, group, step(streams::ids(ids)?), idempotency_key)
+            (stream, group, Expected::default().step(method == "Retry", ids)?, idempotency_key)
         }
         _ => return Err(super::method::unknown(method)),
     })

@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ringfort_request::{
-    Consistency, ERROR_BYTES_MAX, GROUP_BYTES_MAX, GroupCursor, GroupPage, JobEnd, JobFailure,
-    JobState, List, MESSAGES_MAX, MessageIds, Operation, Receipt, Refusal, Release, StreamPart,
+    Consistency, ConsumeStep, ERROR_BYTES_MAX, GROUP_BYTES_MAX, GroupCursor, GroupPage, JobEnd,
+    JobFailure, JobState, List, MESSAGES_MAX, MessageIds, MessageState, Operation, Receipt,
+    Refusal, Release, SettleDead, SettleIf, StreamPart,
 };
 use ringfort_types::limits::{TTL_MS_MAX, VERSION_MAX};
 use ringfort_types::{Key, parse_duration};
@@ -112,8 +113,50 @@ pub(crate) fn page(state: JobState, group: Bytes, cursor: &str) -> Result<Stream
     })
 }
 
-pub(crate) fn ids(ids: Vec<u64>) -> Result<MessageIds, Refusal> {
-    check_count(ids.len(), "ids").map(|()| MessageIds { ids })
+/// What a retry or a discard requires.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Expected {
+    pub(crate) state: Option<MessageState>,
+    pub(crate) generation: Option<u64>,
+}
+
+impl Expected {
+    /// The step that retries or discards these ids. A step without a condition works at every feature level.
+    pub(crate) fn step(self, is_retry: bool, ids: Vec<u64>) -> Result<ConsumeStep, Refusal> {
+        check_count(ids.len(), "ids")?;
+        let generation = self.check(is_retry)?;
+        Ok(match (self.state.map(i32::from), generation) {
+            (None, 0) if is_retry => ConsumeStep::Retry(MessageIds { ids }),
+            (None, 0) => ConsumeStep::Discard(MessageIds { ids }),
+            (state, _) => ConsumeStep::SettleIf(SettleIf { is_retry, ids, generation, state }),
+        })
+    }
+
+    /// The first step that retries or discards all dead messages.
+    pub(crate) fn all_dead(self, is_retry: bool) -> Result<SettleDead, Refusal> {
+        Ok(SettleDead { is_retry, after: 0, last: u64::MAX, generation: self.check(true)? })
+    }
+
+    /// Refuses a condition that can never hold. Returns the generation, or 0 for any generation.
+    fn check(self, takes_only_dead: bool) -> Result<u64, Refusal> {
+        use MessageState::{Dead, Delayed, Pending, Waiting};
+        match self.state {
+            None | Some(Dead) => {}
+            Some(_) if takes_only_dead => {
+                return Err(invalid(
+                    "this request takes only dead messages, so if_state can only be dead",
+                ));
+            }
+            Some(Delayed | Pending | Waiting) => {}
+            Some(_) => return Err(invalid("if_state is delayed, pending, waiting or dead")),
+        }
+        if self.generation == Some(0) {
+            return Err(invalid(
+                "if_generation is at least 1, because no stream has the generation 0",
+            ));
+        }
+        Ok(self.generation.unwrap_or(0))
+    }
 }
 
 fn check_count(count: usize, what: &str) -> Result<(), Refusal> {

@@ -78,7 +78,10 @@ async fn try_method(stub: &Stub, path: &str) -> Code {
             stub.stream(path, v1::AckRequest { stream, group, receipts, ..Default::default() })
                 .await
         }
-        "Retry" | "Discard" => {
+        "FindMessage" => {
+            stub.stream(path, v1::FindMessageRequest { stream: "a".into(), id: 1 }).await
+        }
+        "Retry" | "Discard" | "RetryIf" | "DiscardIf" => {
             let (stream, group) = ("a".into(), "g".into());
             stub.stream(path, v1::IdsRequest { stream, group, ids: vec![1], ..Default::default() })
                 .await
@@ -108,7 +111,7 @@ fn every_method_requires_what_the_table_declares() {
         }
         for (grants, granted, methods) in [
             (json!([]), Permission::Identity, 8),
-            (json!([{"prefix": "a", "allow": ["read", "write"]}]), Permission::Keys, 45),
+            (json!([{"prefix": "a", "allow": ["read", "write"]}]), Permission::Keys, 48),
             (json!([{"allow": ["cluster"]}]), Permission::Verb(Verb::Cluster), 13),
         ] {
             grant(&house, grants).await;

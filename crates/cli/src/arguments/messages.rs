@@ -4,9 +4,9 @@ use std::ffi::OsString;
 use std::num::NonZeroU32;
 use std::time::Duration;
 
-use clap::builder::NonEmptyStringValueParser;
+use clap::builder::{NonEmptyStringValueParser, PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand};
-use ringfort_client::GroupStart;
+use ringfort_client::{GroupStart, MessageState};
 
 use super::Connection;
 
@@ -29,6 +29,7 @@ Examples:
   ringfort stream add jobs 'resize 17'
   ringfort stream consume jobs --concurrency 4 -- ./work.sh
   ringfort stream dead jobs
+  ringfort stream show jobs 17
   ringfort stream read events --follow";
 
 const CONSUME_HELP: &str = "\
@@ -243,6 +244,13 @@ pub(crate) enum QueueCommand {
     Waiting(FailureListing),
     /// Print the messages that have used up their deliveries: the id, the deliveries, and the value
     Dead(FailureListing),
+    /// Show a message, and its state in each group; exits 1 if the stream has never had this id
+    Show {
+        #[command(flatten)]
+        stream: Named,
+        /// The id of the message
+        id: u64,
+    },
     /// Deliver dead messages again, and print their number; exits 1 if a message is not dead
     Retry {
         #[command(flatten)]
@@ -253,6 +261,9 @@ pub(crate) enum QueueCommand {
         /// Retry all dead messages of the group
         #[arg(long)]
         all: bool,
+        /// Change nothing unless the stream has this generation, which `stream show` prints
+        #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+        if_generation: Option<u64>,
     },
     /// Cancel delayed, pending, waiting or dead messages for a group, and print their number; exits 1 for any other message
     Discard {
@@ -264,6 +275,12 @@ pub(crate) enum QueueCommand {
         /// Discard all dead messages of the group
         #[arg(long)]
         all: bool,
+        /// Discard only the messages that are still in this state
+        #[arg(long, value_name = "STATE", value_parser = state_parser(), conflicts_with = "all")]
+        if_state: Option<MessageState>,
+        /// Change nothing unless the stream has this generation, which `stream show` prints
+        #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+        if_generation: Option<u64>,
     },
     /// Set which messages a stream keeps
     Retain {
@@ -347,7 +364,9 @@ impl QueueCommand {
             }
             Self::Waiting(failed) | Self::Dead(failed) => Some(&failed.listing.of.group),
             Self::Retry { of, .. } | Self::Discard { of, .. } => Some(&of.group),
-            Self::Group { .. } | Self::Retain { .. } | Self::Trim { .. } => None,
+            Self::Group { .. } | Self::Show { .. } | Self::Retain { .. } | Self::Trim { .. } => {
+                None
+            }
         }
     }
 
@@ -360,10 +379,15 @@ impl QueueCommand {
             | Self::Discard { of, .. } => &of.stream,
             Self::Waiting(failed) | Self::Dead(failed) => &failed.listing.of.stream,
             Self::Group { stream, .. }
+            | Self::Show { stream, .. }
             | Self::Retain { stream, .. }
             | Self::Trim { stream, .. } => stream,
         }
     }
+}
+
+fn state_parser() -> impl TypedValueParser<Value = MessageState> {
+    PossibleValuesParser::new(["delayed", "pending", "waiting", "dead"]).map(MessageState::from)
 }
 
 fn parse_start(text: &str) -> Result<GroupStart, &'static str> {

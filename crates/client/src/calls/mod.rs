@@ -16,6 +16,7 @@ pub(crate) mod in_place;
 pub(crate) mod keys;
 pub(crate) mod local_copy;
 pub(crate) mod lock;
+pub(crate) mod message_states;
 pub(crate) mod messages;
 pub(crate) mod queues;
 pub(crate) mod quotas;

@@ -8,7 +8,6 @@ use serde::de::IgnoredAny;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::json;
 
-use crate::calls::keys::{identity, random_idempotency_key};
 use crate::calls::messages::{MessageStream, Route};
 use crate::calls::stream_info::Retention;
 use crate::encoding::wire;
@@ -116,6 +115,9 @@ pub struct GroupPage {
     pub items: Vec<GroupMessage>,
     /// The cursor of the next page. `None`: this page is the last one.
     pub next_cursor: Option<String>,
+    /// The generation of the stream, for a [condition](crate::MessageCondition::generation). A node of version 0.4.0 gives 0.
+    #[serde(default)]
+    pub generation: u64,
 }
 
 /// Which messages [`MessageStream::trim`] removes.
@@ -137,11 +139,6 @@ pub struct Trimmed {
     pub trimmed: u64,
     /// No remaining message has a lower id.
     pub first_id: u64,
-}
-
-#[derive(Deserialize)]
-struct Counted {
-    count: u64,
 }
 
 #[expect(clippy::missing_errors_doc, reason = "the type documents them")]
@@ -220,28 +217,6 @@ impl MessageStream<'_> {
         self.send(page_route(group, "backlog", limit, cursor), Ok).await
     }
 
-    /// Delivers up to 1,000 dead messages again, and resets their count of deliveries. Returns false for each message that is not dead.
-    pub async fn retry(&self, group: &str, ids: &[u64]) -> Result<Vec<bool>, Error> {
-        self.found(change_route(group, "/retry", json!({ "ids": ids })), ids.len()).await
-    }
-
-    /// Finishes up to 1,000 pending, waiting, delayed or dead messages without their work. Returns false for each other message.
-    pub async fn discard(&self, group: &str, ids: &[u64]) -> Result<Vec<bool>, Error> {
-        self.found(change_route(group, "/discard", json!({ "ids": ids })), ids.len()).await
-    }
-
-    /// Retries all dead messages, and returns their number. If the call times out on a long list, repeat it.
-    pub async fn retry_all(&self, group: &str) -> Result<u64, Error> {
-        let route = change_route(group, "/retry", json!({ "all": true }));
-        self.send(route, |answer: Counted| Ok(answer.count)).await
-    }
-
-    /// Discards all dead messages, and returns their number. If the call times out on a long list, repeat it.
-    pub async fn discard_all(&self, group: &str) -> Result<u64, Error> {
-        let route = change_route(group, "/discard", json!({ "all": true }));
-        self.send(route, |answer: Counted| Ok(answer.count)).await
-    }
-
     /// Sets which messages the stream keeps. If the call times out on a long stream, repeat it.
     pub async fn set_retention(&self, retain: Retention) -> Result<(), Error> {
         let route = Route::new(Method::PUT, "/settings").with(json!({ "retain": retain }));
@@ -260,12 +235,6 @@ fn page_route(group: &str, list: &str, limit: u32, cursor: Option<&str>) -> Rout
         rest += &format!("&cursor={}", wire::encode_query(cursor.as_bytes()));
     }
     Route::of_group(Method::GET, group, &rest)
-}
-
-/// The idempotency key gives a repeated attempt the results of the first one.
-fn change_route(group: &str, rest: &str, body: serde_json::Value) -> Route {
-    let route = Route::of_group(Method::POST, group, rest).with(body);
-    Route { identity: identity(random_idempotency_key().as_deref()), ..route }
 }
 
 fn read_time<'de, D: Deserializer<'de>>(input: D) -> Result<Option<SystemTime>, D::Error> {

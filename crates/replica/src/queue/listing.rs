@@ -5,7 +5,7 @@ use ringfort_request::{GroupCursor, GroupListing, GroupPage, JobState, MESSAGES_
 use super::Queue;
 use super::page::Key;
 use crate::machine::MachineError;
-use crate::messages::Parked;
+use crate::messages::{Parked, Pending};
 
 /// The most messages that a page passes without listing them.
 const PASSED_MAX: usize = 1000;
@@ -84,14 +84,19 @@ impl Queue<'_> {
             &record.pending[record.pending.partition_point(|pending| pending.id < ids.start)..];
         let mut within = later.iter().take_while(|pending| pending.id < ids.end);
         let pending = within.find(|pending| self.has_died(group, pending) == has_died)?;
-        let item = Message {
+        Some(((0, pending.id), Some(self.leased(group, pending))))
+    }
+
+    /// A message in the group's record, as a listing shows it.
+    pub(super) fn leased(&self, group: usize, pending: &Pending) -> Message {
+        let has_failure = self.has_died(group, pending) && self.at.has_job_errors();
+        Message {
             id: pending.id,
             deliveries: pending.deliveries,
             lease_ms: self.time_until(pending.due),
-            failure: (has_died && self.at.has_job_errors()).then(|| record.lapse(pending)),
+            failure: has_failure.then(|| self.record(group).lapse(pending)),
             ..Message::default()
-        };
-        Some(((0, pending.id), Some(item)))
+        }
     }
 
     fn next_waiting(&mut self, group: usize, from: Key) -> Result<Next, MachineError> {
@@ -115,7 +120,7 @@ impl Queue<'_> {
     }
 
     /// What is left of a lease or a delay, without the millisecond that keeps it from ending early.
-    fn time_until(&self, due: u64) -> u64 {
+    pub(super) fn time_until(&self, due: u64) -> u64 {
         due.saturating_sub(self.at.now.0).saturating_sub(1)
     }
 }

@@ -41,6 +41,7 @@ use tree::Pages;
 mod claim;
 mod counting;
 mod listing;
+mod lookup;
 mod page;
 mod parking;
 mod records;
@@ -88,6 +89,11 @@ impl Context {
     /// Whether all replicas know claims that require their group to exist, and count the holes after the start of a new group.
     fn has_group_updates(&self) -> bool {
         self.level >= FeatureLevel::GROUP_UPDATES
+    }
+
+    /// Whether all replicas name the state of a message that a retry or a discard has not changed.
+    fn names_states(&self) -> bool {
+        self.level >= FeatureLevel::JOB_CONDITIONS
     }
 
     /// Whether a restore drops the state of a job whose message has expired.

@@ -3,7 +3,8 @@
 use bytes::Bytes;
 use ringfort_request::{
     ChangeKind, Configured, Consume, ConsumeStep, DeadSettled, Extend, GroupSettings, JobEnd,
-    JobFailure, MESSAGES_MAX, Matched, Receipt, Release, SettleDead, StreamAnswer, StreamDeleted,
+    JobFailure, MESSAGES_MAX, Matched, Message, MessageState, Receipt, Release, SettleDead,
+    StreamAnswer, StreamDeleted,
 };
 use ringfort_types::FeatureLevel;
 use ringfort_types::limits::VERSION_MAX;
@@ -41,21 +42,26 @@ impl Queue<'_> {
         let (name, exists) = (&consume.group, self.exists());
         let answer = match &consume.step {
             Some(ConsumeStep::Ack(ack)) => {
-                self.with_each(consume, &ack.receipts, Self::acknowledge)?
+                self.with_each(consume, &ack.receipts, Self::acknowledge)?.into()
             }
-            Some(ConsumeStep::Extend(extend)) => {
-                self.with_each(consume, &extend.receipts, |queue, group, receipt| {
+            Some(ConsumeStep::Extend(extend)) => self
+                .with_each(consume, &extend.receipts, |queue, group, receipt| {
                     queue.extend(group, receipt, extend)
                 })?
-            }
-            Some(ConsumeStep::Release(release)) => {
-                self.with_each(consume, &release.receipts, |queue, group, receipt| {
+                .into(),
+            Some(ConsumeStep::Release(release)) => self
+                .with_each(consume, &release.receipts, |queue, group, receipt| {
                     queue.release(group, receipt, release)
                 })?
+                .into(),
+            Some(ConsumeStep::Retry(retry)) => self.settle(consume, &retry.ids, true, None)?,
+            Some(ConsumeStep::Discard(all)) => self.settle(consume, &all.ids, false, None)?,
+            Some(ConsumeStep::SettleIf(settle)) if !self.has_generation(settle.generation) => {
+                Matched { is_replaced: true, ..Matched::default() }.into()
             }
-            Some(ConsumeStep::Retry(retry)) => self.with_each(consume, &retry.ids, Self::retry)?,
-            Some(ConsumeStep::Discard(discard)) => {
-                self.with_each(consume, &discard.ids, Self::discard)?
+            Some(ConsumeStep::SettleIf(settle)) => {
+                let expected = settle.state.map(|_| settle.state());
+                self.settle(consume, &settle.ids, settle.is_retry, expected)?
             }
             Some(ConsumeStep::Create(())) => {
                 self.create();
@@ -120,7 +126,7 @@ impl Queue<'_> {
         consume: &Consume,
         all: &[T],
         step: impl Fn(&mut Self, usize, T) -> Result<bool, MachineError>,
-    ) -> Result<StreamAnswer, MachineError> {
+    ) -> Result<Matched, MachineError> {
         let found = match self.group(&consume.group)? {
             None => vec![false; all.len()],
             Some(group) => {
@@ -128,7 +134,38 @@ impl Queue<'_> {
                 all.iter().map(|each| step(self, group, *each)).collect::<Result<_, _>>()?
             }
         };
-        Ok(Matched { found }.into())
+        Ok(Matched { found, ..Matched::default() })
+    }
+
+    /// Retries or discards each message that is in the expected state, and reports the states of the messages that stay as they are.
+    fn settle(
+        &mut self,
+        consume: &Consume,
+        ids: &[u64],
+        is_retry: bool,
+        expected: Option<MessageState>,
+    ) -> Result<StreamAnswer, MachineError> {
+        let mut answer = self.with_each(consume, ids, |queue, group, id| match expected {
+            Some(expected) if !queue.look_up(group, id)?.state().meets(expected) => Ok(false),
+            _ if is_retry => queue.retry(group, id),
+            _ => queue.discard(group, id),
+        })?;
+        if self.at.names_states() {
+            let group = self.group(&consume.group)?;
+            for (&id, _) in ids.iter().zip(&answer.found).filter(|(_, found)| !**found) {
+                let state = match group {
+                    Some(group) => self.look_up(group, id)?.state,
+                    None => MessageState::Absent.into(),
+                };
+                answer.refused.push(Message { id, state, ..Message::default() });
+            }
+        }
+        Ok(answer.into())
+    }
+
+    /// 0 stands for any generation.
+    fn has_generation(&self, generation: u64) -> bool {
+        [0, self.state().generation].contains(&generation)
     }
 
     /// The position of the pending delivery that a receipt names. A message that was parked at the end of that lease becomes pending again.
@@ -245,7 +282,7 @@ impl Queue<'_> {
         settle: SettleDead,
     ) -> Result<DeadSettled, MachineError> {
         let mut answer = DeadSettled { stream: self.state(), ..DeadSettled::default() };
-        let is_same = [0, answer.stream.generation].contains(&settle.generation);
+        let is_same = self.has_generation(settle.generation);
         let Some(group) = self.group(name)?.filter(|_| is_same) else { return Ok(answer) };
         answer.number = Some(self.records.next_version());
         self.park_lapsed(group)?;

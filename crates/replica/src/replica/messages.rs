@@ -51,6 +51,7 @@ impl AppliedState {
                 None | Some(StreamPart::Claimable(_) | StreamPart::After(_)) => {
                     return Ok((queue.state().into(), false));
                 }
+                Some(StreamPart::Locate(id)) => return Ok((queue.locate(*id)?.into(), false)),
                 Some(StreamPart::Backlog(page)) => (JobState::Backlog, page),
                 Some(StreamPart::Delayed(page)) => (JobState::Delayed, page),
                 Some(StreamPart::Pending(page)) => (JobState::Pending, page),

@@ -5,6 +5,7 @@ mod wire;
 use bytes::Bytes;
 pub use wire::StreamAnswer;
 
+use crate::message_state::MessageState;
 use crate::messages::{GroupCursor, GroupSettings, JobFailure, MESSAGES_MAX};
 
 /// A message of a stream.
@@ -31,6 +32,9 @@ pub struct Message {
     /// In a listing of waiting or dead messages: the last failure, if the cluster has recorded it.
     #[prost(message, optional, tag = 7)]
     pub failure: Option<JobFailure>,
+    /// In [`Located`] and [`Matched`]: the state of the message in a group.
+    #[prost(enumeration = "MessageState", tag = 8)]
+    pub state: i32,
 }
 
 /// The state of a consumer group.
@@ -162,6 +166,29 @@ impl Claimed {
 pub struct Matched {
     /// Whether each receipt or id has matched a message.
     pub found: Vec<bool>,
+    /// The id and the state of each message that a retry or a discard has not changed, in the order of the step. The list is empty below
+    /// the feature level of conditions.
+    pub refused: Vec<Message>,
+    /// The stream has another generation than the step requires, so the step has looked at no message.
+    pub is_replaced: bool,
+}
+
+impl Matched {
+    /// For each id of a retry or a discard: `None` if the step has changed the message, and otherwise the state of the message.
+    pub fn refusals(&self) -> impl Iterator<Item = Option<MessageState>> {
+        let mut states = self.refused.iter().map(Message::state);
+        self.found.iter().map(move |found| (!found).then(|| states.next().unwrap_or_default()))
+    }
+}
+
+/// The answer to the look-up of a message by its id.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Located {
+    pub stream: StreamState,
+    /// Whether a read would return the message.
+    pub is_stored: bool,
+    /// The name of each group, and the message as that group has it, without its value.
+    pub groups: Vec<(Bytes, Message)>,
 }
 
 /// The answer to the configuration of a group.

@@ -1,8 +1,8 @@
 //! The one protobuf message that carries every answer about a stream.
 
 use super::{
-    Claimable, Claimed, Configured, DeadSettled, GroupInfo, GroupListing, Matched, Message,
-    MessagesRead, StreamDeleted, StreamInfo, StreamState, Trimmed,
+    Claimable, Claimed, Configured, DeadSettled, GroupInfo, GroupListing, Located, Matched,
+    Message, MessagesRead, StreamDeleted, StreamInfo, StreamState, Trimmed,
 };
 use crate::messages::{GroupCursor, GroupSettings};
 
@@ -53,6 +53,8 @@ pub struct StreamAnswer {
     group_exists: bool,
     #[prost(message, optional, tag = 21)]
     settings: Option<GroupSettings>,
+    #[prost(bool, tag = 22)]
+    is_replaced: bool,
 }
 
 impl StreamAnswer {
@@ -186,13 +188,30 @@ impl From<StreamAnswer> for Claimed {
 
 impl From<Matched> for StreamAnswer {
     fn from(answer: Matched) -> Self {
-        Self { found: answer.found, ..Self::default() }
+        let Matched { found, refused, is_replaced } = answer;
+        Self { found, items: refused, is_replaced, ..Self::default() }
     }
 }
 
 impl From<StreamAnswer> for Matched {
     fn from(wire: StreamAnswer) -> Self {
-        Self { found: wire.found }
+        Self { found: wire.found, refused: wire.items, is_replaced: wire.is_replaced }
+    }
+}
+
+impl From<Located> for StreamAnswer {
+    fn from(answer: Located) -> Self {
+        let named = |(name, item)| (GroupInfo { name, ..GroupInfo::default() }, item);
+        let (groups, items) = answer.groups.into_iter().map(named).unzip();
+        Self { groups, items, more: answer.is_stored, ..answer.stream.into() }
+    }
+}
+
+impl From<StreamAnswer> for Located {
+    fn from(wire: StreamAnswer) -> Self {
+        let stream = wire.stream();
+        let groups = wire.groups.into_iter().map(|group| group.name).zip(wire.items).collect();
+        Self { stream, is_stored: wire.more, groups }
     }
 }
 
@@ -312,7 +331,7 @@ mod tests {
             Configured { stream, is_created: false, settings: None },
             b"\x10\x01\x32\x01\x01",
         );
-        has_bytes(Matched { found: vec![true, false] }, b"\x32\x02\x01\x00");
+        has_bytes(Matched { found: vec![true, false], ..Matched::default() }, b"\x32\x02\x01\x00");
         has_bytes(Trimmed { stream, count: 3, is_unfinished: true }, b"\x10\x01\x28\x01\x78\x03");
         has_bytes(StreamDeleted::default(), b"");
         has_bytes(

@@ -1454,6 +1454,8 @@ pub struct ListDeliveriesResponse {
     /// Empty: this is the last page. A page before the last one can have no items.
     #[prost(string, tag = "3")]
     pub next_cursor: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "4")]
+    pub generation: u64,
 }
 /// Nested message and enum types in `ListDeliveriesResponse`.
 pub mod list_deliveries_response {
@@ -1503,4 +1505,64 @@ impl Retention {
             _ => None,
         }
     }
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ConditionalRequest {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub stream: ::prost::bytes::Bytes,
+    #[prost(string, tag = "2")]
+    pub group: String,
+    #[prost(uint64, repeated, tag = "3")]
+    pub ids: Vec<u64>,
+    #[prost(string, tag = "4")]
+    pub idempotency_key: String,
+    #[prost(bool, tag = "5")]
+    pub all: bool,
+    #[prost(int32, optional, tag = "6")]
+    pub if_state: Option<i32>,
+    #[prost(uint64, optional, tag = "7")]
+    pub if_generation: Option<u64>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ConditionalResponse {
+    #[prost(uint64, tag = "1")]
+    pub count: u64,
+    #[prost(message, repeated, tag = "2")]
+    pub refused: Vec<conditional_response::Refused>,
+}
+pub mod conditional_response {
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Refused {
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    #[prost(int32, tag = "2")]
+    pub state: i32,
+}
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct FindMessageRequest {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub stream: ::prost::bytes::Bytes,
+    #[prost(uint64, tag = "2")]
+    pub id: u64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct FindMessageResponse {
+    #[prost(uint64, tag = "1")]
+    pub generation: u64,
+    #[prost(bool, tag = "2")]
+    pub stored: bool,
+    #[prost(message, repeated, tag = "3")]
+    pub groups: Vec<find_message_response::Group>,
+}
+pub mod find_message_response {
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Group {
+    #[prost(string, tag = "1")]
+    pub name: String,
+    #[prost(int32, tag = "2")]
+    pub state: i32,
+    #[prost(message, optional, tag = "3")]
+    pub item: Option<super::list_deliveries_response::Item>,
+}
 }

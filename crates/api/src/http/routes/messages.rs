@@ -139,8 +139,11 @@ pub(super) async fn serve<B: Backend>(
         StreamRoute::Listing(.., state) => {
             let page = streams::page(state, group, query.text("cursor")?.unwrap_or_default())?;
             let listed = consumer.list(page, limit.unwrap_or(LIMIT_DEFAULT)).await?;
-            let document = Bytes::from(queues::page(&listed, state).to_string() + "\n");
-            Ok(Reply::new(Content::Json, Body::Full(backend.budget().share(document)?)))
+            counted(&backend.budget(), &queues::page(&listed, state))
+        }
+        StreamRoute::Message(_, id) => {
+            let id = id.parse().map_err(|_| invalid("the id of a message is a whole number"))?;
+            counted(&backend.budget(), &queues::located(id, &consumer.locate(id).await?))
         }
         StreamRoute::Info(_) => Ok(Reply::document(&info(&consumer.info().await?))),
         _ => {
@@ -182,6 +185,12 @@ pub(super) async fn serve_gateway<B: Backend>(
     let answer = caller.execute(method, upload.bytes.clone()).await?;
     let answer = backend.budget().overdrawn().share(answer.into()).map_err(lost_answer)?;
     Ok(Reply::new(Content::Protobuf, Body::Full(answer)))
+}
+
+/// An answer that may have many errors of jobs, and therefore counts for the budget.
+fn counted(budget: &Budget, document: &serde_json::Value) -> Result<Reply, Refusal> {
+    let text = Bytes::from(document.to_string() + "\n");
+    Ok(Reply::new(Content::Json, Body::Full(budget.share(text)?)))
 }
 
 /// A request that waits counts as a watcher for as long as the result is kept.

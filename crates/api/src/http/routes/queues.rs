@@ -4,7 +4,7 @@ use bytes::Bytes;
 use http::Method;
 use ringfort_request::{
     Ack, Code, ConsumeStep, Extend, GroupListing, GroupSettings, GroupUpdate, Identity, JobState,
-    Refusal, Release, Trim,
+    Located, Message, MessageState, Refusal, Release, SettleDead, Trim,
 };
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -14,11 +14,11 @@ use super::route::{GroupStep, StreamRoute};
 use crate::Keys;
 use crate::consumers::Consumer;
 use crate::http::request::json_body;
-use crate::http::request::member::Member;
+use crate::http::request::member::{Member, named};
 use crate::http::request::object::Object;
 use crate::http::response::reply::Reply;
 use crate::rules::outcome::invalid;
-use crate::rules::streams::{self, parse_time};
+use crate::rules::streams::{self, Expected, parse_time};
 
 /// The values of `retain`, each with whether finished messages are removed.
 const RETENTIONS: [(&str, bool); 2] = [("all", false), ("unacknowledged", true)];
@@ -32,9 +32,7 @@ pub(super) enum Change {
     /// A step for some receipts or ids.
     Messages(ConsumeStep),
     /// A retry or a discard of all dead messages.
-    AllDead {
-        is_retry: bool,
-    },
+    AllDead(SettleDead),
     Group(GroupSettings),
     GroupUpdate(GroupUpdate),
     Retention(bool),
@@ -68,6 +66,10 @@ struct Members<'a> {
     before: Option<Member<'a>>,
     #[serde(borrow)]
     keep: Option<Member<'a>>,
+    #[serde(borrow, deserialize_with = "named")]
+    if_state: Option<Member<'a>>,
+    #[serde(borrow, deserialize_with = "named")]
+    if_generation: Option<Member<'a>>,
 }
 
 impl Members<'_> {
@@ -89,6 +91,8 @@ impl Members<'_> {
             ("retain", self.retain.is_some()),
             ("before", self.before.is_some()),
             ("keep", self.keep.is_some()),
+            ("if_state", self.if_state.is_some()),
+            ("if_generation", self.if_generation.is_some()),
         ];
         let left = members.into_iter().find(|(_, is_left)| *is_left);
         left.map_or(Ok(()), |(name, _)| {
@@ -98,7 +102,6 @@ impl Members<'_> {
 
     fn step(&mut self, step: GroupStep) -> Result<ConsumeStep, Refusal> {
         let mut receipts = || streams::receipts(&self.receipts.take().unwrap_or_default());
-        let mut ids = || streams::ids(self.ids.take().unwrap_or_default());
         Ok(match step {
             GroupStep::Ack => ConsumeStep::Ack(Ack { receipts: receipts()? }),
             GroupStep::Extend => {
@@ -119,8 +122,18 @@ impl Members<'_> {
                 is_unstarted: self.unstarted.take().unwrap_or(false),
                 error: self.error.take().unwrap_or_default(),
             })?),
-            GroupStep::Retry => ConsumeStep::Retry(ids()?),
-            GroupStep::Discard => ConsumeStep::Discard(ids()?),
+            GroupStep::Retry | GroupStep::Discard => {
+                let ids = self.ids.take().unwrap_or_default();
+                self.expected()?.step(step == GroupStep::Retry, ids)?
+            }
+        })
+    }
+
+    fn expected(&mut self) -> Result<Expected, Refusal> {
+        let state = self.if_state.take().map(|state| state.text("if_state")).transpose()?;
+        Ok(Expected {
+            state: state.map(|name| name.into_owned().into()),
+            generation: whole(self.if_generation.take(), "if_generation")?,
         })
     }
 
@@ -184,7 +197,9 @@ impl Change {
                     Some(true) if members.ids.is_some() => {
                         return Err(invalid("the request takes either ids or all"));
                     }
-                    Some(true) => Self::AllDead { is_retry: step == GroupStep::Retry },
+                    Some(true) => {
+                        Self::AllDead(members.expected()?.all_dead(step == GroupStep::Retry)?)
+                    }
                     _ => Self::Messages(members.step(step)?),
                 }
             }
@@ -230,27 +245,21 @@ impl Change {
                     &json!({ "trimmed": trimmed.count, "first_id": trimmed.stream.first_id }),
                 )
             }
-            Self::AllDead { is_retry } => Reply::document(
-                &json!({ "count": consumer.settle_dead(group, is_retry, identity).await? }),
+            Self::AllDead(all) => Reply::document(
+                &json!({ "count": consumer.settle_dead(group, all, identity).await? }),
             ),
             Self::Messages(step) => {
-                let (code, detail) = match step {
-                    ConsumeStep::Retry(_) => {
-                        (Code::KeyNotFound, "the group has no dead message with this id")
-                    }
-                    ConsumeStep::Discard(_) => (
-                        Code::KeyNotFound,
-                        "the group has no pending, waiting or dead message with this id, and no delayed one that can be cancelled",
-                    ),
-                    _ => (Code::PreconditionFailed, "no pending delivery has this receipt"),
+                // Only a request with a condition gets 412 for an id, because programs rely on the 404 of the others.
+                let (code, has_ids) = match step {
+                    ConsumeStep::Retry(_) | ConsumeStep::Discard(_) => (Code::KeyNotFound, true),
+                    ConsumeStep::SettleIf(_) => (Code::PreconditionFailed, true),
+                    _ => (Code::PreconditionFailed, false),
                 };
                 let (answer, replayed) = consumer.change(group, step, identity).await?;
-                let refused =
-                    json!({"status": code.status(), "code": code.as_str(), "detail": detail});
-                let results = answer
-                    .found
-                    .iter()
-                    .map(|found| if *found { json!({"status": 200}) } else { refused.clone() });
+                let results = answer.refusals().map(|refused| match refused {
+                    None => json!({"status": 200}),
+                    Some(state) => refusal(code, has_ids.then_some(state)),
+                });
                 Reply {
                     replayed,
                     ..Reply::document(&json!({ "results": Vec::from_iter(results) }))
@@ -260,24 +269,57 @@ impl Change {
     }
 }
 
+/// The result of a receipt, or of an id whose message is in this state.
+fn refusal(code: Code, state: Option<MessageState>) -> Value {
+    let detail = "no pending delivery has this receipt";
+    let mut result = json!({"status": code.status(), "code": code.as_str(), "detail": detail});
+    if let Some(state) = state {
+        result["state"] = json!(state);
+        result["detail"] = format!("the message {}", state.explanation()).into();
+    }
+    result
+}
+
 /// A page of the messages that a group has in one state.
 pub(super) fn page(listed: &GroupListing, state: JobState) -> Value {
-    let items = listed.items.iter().map(|item| {
-        let mut shown = json!({"id": item.id, "deliveries": item.deliveries});
-        match state {
-            JobState::Pending => shown["lease_ms"] = item.lease_ms.into(),
-            JobState::Waiting | JobState::Delayed => shown["delay_ms"] = item.delay_ms.into(),
-            JobState::Backlog | JobState::Dead => {}
-        }
-        if matches!(state, JobState::Waiting | JobState::Dead) {
-            let failure = item.failure.as_ref();
-            shown["error"] = failure.and_then(streams::error_of).into();
-            shown["failed_at"] = failure.and_then(|failure| rfc_3339(failure.unix_ms?)).into();
-        }
+    json!({
+        "items": Vec::from_iter(listed.items.iter().map(|message| item(message, state.into()))),
+        "next_cursor": listed.next.map(|cursor| cursor.to_string()),
+        "generation": listed.stream.generation,
+    })
+}
+
+/// The state of a message in each group.
+pub(super) fn located(id: u64, located: &Located) -> Value {
+    let groups = located.groups.iter().map(|(name, message)| {
+        let mut shown = item(message, message.state());
+        shown["name"] = String::from_utf8_lossy(name).into();
+        shown["state"] = json!(message.state());
         shown
     });
-    let next_cursor = listed.next.map(|cursor| cursor.to_string());
-    json!({ "items": Vec::from_iter(items), "next_cursor": next_cursor })
+    json!({
+        "id": id,
+        "generation": located.stream.generation,
+        "stored": located.is_stored,
+        "groups": Vec::from_iter(groups),
+    })
+}
+
+fn item(message: &Message, state: MessageState) -> Value {
+    let mut shown = json!({"id": message.id, "deliveries": message.deliveries});
+    match state {
+        MessageState::Pending => shown["lease_ms"] = message.lease_ms.into(),
+        MessageState::Waiting | MessageState::Delayed => {
+            shown["delay_ms"] = message.delay_ms.into()
+        }
+        _ => {}
+    }
+    if matches!(state, MessageState::Waiting | MessageState::Dead) {
+        let failure = message.failure.as_ref();
+        shown["error"] = failure.and_then(streams::error_of).into();
+        shown["failed_at"] = failure.and_then(|failure| rfc_3339(failure.unix_ms?)).into();
+    }
+    shown
 }
 
 fn rfc_3339(unix_ms: u64) -> Option<String> {

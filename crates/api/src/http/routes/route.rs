@@ -108,6 +108,8 @@ pub(crate) enum Route<'a> {
 pub(crate) enum StreamRoute<'a> {
     Messages(&'a str),
     Info(&'a str),
+    /// One message, with its id.
+    Message(&'a str, &'a str),
     Group(&'a str, &'a str),
     Claim(&'a str, &'a str),
     Settings(&'a str),
@@ -313,9 +315,11 @@ impl<'a> StreamRoute<'a> {
     /// The names of the stream and of the group.
     pub(crate) fn names(self) -> (&'a str, Option<&'a str>) {
         match self {
-            Self::Messages(name) | Self::Info(name) | Self::Settings(name) | Self::Trim(name) => {
-                (name, None)
-            }
+            Self::Messages(name)
+            | Self::Info(name)
+            | Self::Message(name, _)
+            | Self::Settings(name)
+            | Self::Trim(name) => (name, None),
             Self::Group(name, group)
             | Self::Claim(name, group)
             | Self::Listing(name, group, _)
@@ -327,6 +331,7 @@ impl<'a> StreamRoute<'a> {
         match self {
             Self::Messages(_) => &table::STREAM,
             Self::Info(_) => &table::STREAM_INFO,
+            Self::Message(..) => &table::MESSAGE,
             Self::Settings(_) => &table::STREAM_SETTINGS,
             Self::Trim(_) => &table::TRIM,
             Self::Group(..) => &table::GROUP,
@@ -350,6 +355,7 @@ impl<'a> StreamRoute<'a> {
             [name, "info"] => Self::Info(name),
             [name, "groups", group] => Self::Group(name, group),
             [name, "groups", group, "claim"] => Self::Claim(name, group),
+            [name, "messages", id] => Self::Message(name, id),
             [name, "settings"] => Self::Settings(name),
             [name, "trim"] => Self::Trim(name),
             [name, "groups", group, "backlog"] => Self::Listing(name, group, JobState::Backlog),

@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use ringfort_client::{
-    Client, Error, GroupMessage, GroupOptions, GroupPage, MessageStream, Retention, Trim,
+    Client, Error, GroupMessage, GroupOptions, GroupPage, MessageCondition, MessageInGroup,
+    MessageState, MessageStream, RefusedMessage, Retention, Trim,
 };
 use ringfort_request::MESSAGES_MAX;
 use ringfort_types::format_duration;
@@ -35,8 +37,8 @@ enum List {
 
 #[derive(Clone, Copy, PartialEq)]
 enum Change {
-    Retry,
-    Discard,
+    Retry(MessageCondition),
+    Discard(MessageCondition),
 }
 
 pub(super) async fn run(command: &QueueCommand) -> Result<Exit, Failure> {
@@ -81,19 +83,26 @@ async fn execute(queue: &Queue<'_>, command: &QueueCommand) -> Result<Exit, Fail
                 .print(List::Dead, &failed.listing, failed.errors || output::is_terminal())
                 .await?;
         }
-        QueueCommand::Retry { of, all: true, .. } => queue.retry_all(&of.group).await?,
-        QueueCommand::Retry { of, ids, .. } => {
-            return queue.change(Change::Retry, &of.group, ids).await;
+        QueueCommand::Show { id, .. } => queue.show(*id).await?,
+        QueueCommand::Retry { of, all: true, if_generation, .. } => {
+            queue.retry_all(&of.group, *if_generation).await?;
         }
-        QueueCommand::Discard { of, all: true, .. } => {
-            let count = queue.call(async || stream.discard_all(&of.group).await).await?;
+        QueueCommand::Retry { of, ids, if_generation, .. } => {
+            let change = Change::Retry(condition(None, *if_generation));
+            return queue.change(change, &of.group, ids).await;
+        }
+        QueueCommand::Discard { of, all: true, if_generation, .. } => {
+            let condition = condition(None, *if_generation);
+            let count =
+                queue.call(async || stream.discard_all_if(&of.group, condition).await).await?;
             if count == 0 {
                 queue.explain_absent_group(&of.group).await;
             }
-            queue.answer(&count.to_string(), &json!({ "discarded": count, "not_found": [] }));
+            queue.report("discarded", count, &[]);
         }
-        QueueCommand::Discard { of, ids, .. } => {
-            return queue.change(Change::Discard, &of.group, ids).await;
+        QueueCommand::Discard { of, ids, if_state, if_generation, .. } => {
+            let change = Change::Discard(condition(*if_state, *if_generation));
+            return queue.change(change, &of.group, ids).await;
         }
         QueueCommand::Retain { messages, .. } => {
             let retain = match messages {
@@ -157,7 +166,7 @@ impl Queue<'_> {
             let limit = u32::try_from(left).unwrap_or(u32::MAX).min(MESSAGES_MAX);
             let page = self.page(list, &listing.of.group, limit, cursor.as_deref()).await?;
             for message in &page.items {
-                self.print_message(list, message, shows_errors).await?;
+                self.print_message(list, message, page.generation, shows_errors).await?;
             }
             (left, cursor) = (left.saturating_sub(page.items.len() as u64), page.next_cursor);
             if cursor.is_none() {
@@ -171,10 +180,12 @@ impl Queue<'_> {
         &self,
         list: List,
         message: &GroupMessage,
+        generation: u64,
         shows_errors: bool,
     ) -> Result<(), Failure> {
         let GroupMessage { id, deliveries, lease_ms, delay_ms, .. } = *message;
         let mut document = json!(message);
+        document["generation"] = generation.into();
         let mut columns = vec![id.to_string()];
         if !matches!(list, List::Backlog | List::Delayed) {
             columns.push(deliveries.to_string());
@@ -184,15 +195,9 @@ impl Queue<'_> {
                 .push(format_duration(Duration::from_millis(lease_ms.or(delay_ms).unwrap_or(0))));
         }
         if list != List::Pending {
-            let read = async || {
-                self.stream.read_generation(0, id.saturating_sub(1), 1, Duration::ZERO).await
-            };
-            // The message may have expired since it was listed.
-            let found = self.call(read).await?.items.pop().filter(|found| found.id == id);
-            columns.push(output::escape(found.as_ref().map_or(&[], |found| &found.value)));
-            if let (Some(found), Some(members)) = (found, document.as_object_mut()) {
-                output::put_bytes(members, "value", &found.value);
-            }
+            let value = self.value(id, generation).await?;
+            columns.push(output::escape(value.as_deref().unwrap_or_default()));
+            put_value(&mut document, value.as_deref());
         }
         if shows_errors {
             let text = |member| output::escape(document[member].as_str().unwrap_or("-").as_bytes());
@@ -205,49 +210,91 @@ impl Queue<'_> {
         Ok(())
     }
 
+    /// `None`: the message has been removed since it was found, or its id means another message now.
+    async fn value(&self, id: u64, generation: u64) -> Result<Option<Bytes>, Failure> {
+        let read =
+            async || self.stream.read_generation(0, id.saturating_sub(1), 1, Duration::ZERO).await;
+        let mut read = self.call(read).await?;
+        let is_same = [0, read.generation].contains(&generation);
+        Ok(read.items.pop().filter(|found| is_same && found.id == id).map(|found| found.value))
+    }
+
+    async fn show(&self, id: u64) -> Result<(), Failure> {
+        let found = self.call(async || self.stream.find(id).await).await?;
+        let value = if found.stored { self.value(id, found.generation).await? } else { None };
+        if self.connection.output == Format::Json {
+            let mut document = json!(found);
+            put_value(&mut document, value.as_deref());
+            return Ok(output::print_json(&document)?);
+        }
+        let mut lines = vec![
+            format!("message {id} of generation {}", found.generation),
+            match value {
+                Some(value) => format!("value: {}", output::escape(&value)),
+                None => "the stream no longer has its value".into(),
+            },
+        ];
+        lines.extend(found.groups.iter().map(describe));
+        Ok(output::print_line(&lines.join("\n"))?)
+    }
+
     /// Retries page by page. One request for all would begin again after each timeout, and might never reach the end while jobs die again.
-    async fn retry_all(&self, group: &str) -> Result<(), Failure> {
-        let (mut retried, mut cursor) = (0, None);
+    async fn retry_all(&self, group: &str, generation: Option<u64>) -> Result<(), Failure> {
+        let (change, mut retried, mut cursor) =
+            (Change::Retry(condition(None, generation)), 0, None);
         loop {
             let page = self.page(List::Dead, group, MESSAGES_MAX, cursor.as_deref()).await?;
-            let ids: Vec<_> = page.items.iter().map(|message| message.id).collect();
-            retried += ids.len() - self.apply(Change::Retry, group, &ids).await?.len();
+            let mut ids: Vec<_> = page.items.iter().map(|message| message.id).collect();
+            if ids.is_empty() && generation.is_some() {
+                // No message has this id, so the server only checks the condition.
+                ids.push(0);
+            }
+            retried += ids.len() - self.apply(change, group, &ids).await?.len();
             cursor = page.next_cursor;
             if cursor.is_none() {
-                self.answer(&retried.to_string(), &json!({ "retried": retried, "not_found": [] }));
+                self.report("retried", retried as u64, &[]);
                 return Ok(());
             }
         }
     }
 
     async fn change(&self, change: Change, group: &str, ids: &[u64]) -> Result<Exit, Failure> {
-        let not_found = self.apply(change, group, ids).await?;
-        let (member, state) = match change {
-            Change::Retry => ("retried", "dead"),
-            Change::Discard => ("discarded", "delayed, pending, waiting or dead"),
-        };
-        let changed = ids.len() - not_found.len();
-        self.answer(&changed.to_string(), &json!({ member: changed, "not_found": not_found }));
-        if self.connection.output == Format::Table {
-            for id in &not_found {
-                output::say(&format!("ringfort: message {id} is not {state} in this group"));
-            }
-        }
-        Ok(if not_found.is_empty() { Exit::Done } else { Exit::No })
+        let refused = self.apply(change, group, ids).await?;
+        let done = if matches!(change, Change::Retry(_)) { "retried" } else { "discarded" };
+        self.report(done, (ids.len() - refused.len()) as u64, &refused);
+        Ok(if refused.is_empty() { Exit::Done } else { Exit::No })
     }
 
-    /// Returns the ids to which the change does not apply.
-    async fn apply(&self, change: Change, group: &str, ids: &[u64]) -> Result<Vec<u64>, Failure> {
-        let mut not_found = Vec::new();
+    fn report(&self, done: &str, count: u64, refused: &[RefusedMessage]) {
+        let ids = Vec::from_iter(refused.iter().map(|message| message.id));
+        self.answer(
+            &count.to_string(),
+            &json!({ done: count, "not_found": ids, "refused": refused }),
+        );
+        if self.connection.output == Format::Table {
+            for RefusedMessage { id, state, .. } in refused {
+                let state = state.explanation();
+                output::say(&format!("ringfort: message {id} was not {done}, because it {state}"));
+            }
+        }
+    }
+
+    /// Returns the messages to which the change does not apply.
+    async fn apply(
+        &self,
+        change: Change,
+        group: &str,
+        ids: &[u64],
+    ) -> Result<Vec<RefusedMessage>, Failure> {
+        let mut refused = Vec::new();
         for ids in ids.chunks(MESSAGES_MAX as usize) {
             let call = async || match change {
-                Change::Retry => self.stream.retry(group, ids).await,
-                Change::Discard => self.stream.discard(group, ids).await,
+                Change::Retry(condition) => self.stream.retry_if(group, ids, condition).await,
+                Change::Discard(condition) => self.stream.discard_if(group, ids, condition).await,
             };
-            let results = ids.iter().zip(self.call(call).await?);
-            not_found.extend(results.filter(|(_, is_found)| !is_found).map(|(id, _)| *id));
+            refused.extend(self.call(call).await?);
         }
-        Ok(not_found)
+        Ok(refused)
     }
 
     async fn page(
@@ -277,4 +324,29 @@ impl Queue<'_> {
             Format::Json => output::print_answer(document),
         }
     }
+}
+
+fn condition(state: Option<MessageState>, generation: Option<u64>) -> MessageCondition {
+    let condition = state.into_iter().fold(MessageCondition::default(), MessageCondition::state);
+    generation.into_iter().fold(condition, MessageCondition::generation)
+}
+
+fn put_value(document: &mut Value, value: Option<&[u8]>) {
+    if let (Some(value), Some(members)) = (value, document.as_object_mut()) {
+        output::put_bytes(members, "value", value);
+    }
+}
+
+/// The line of `stream show` for one group.
+fn describe(group: &MessageInGroup) -> String {
+    let (message, time) = (&group.message, |ms| format_duration(Duration::from_millis(ms)));
+    let facts = [
+        Some(format!("group {}: {}", output::escape(group.name.as_bytes()), group.state)),
+        (message.deliveries > 0).then(|| format!("deliveries: {}", message.deliveries)),
+        message.delay_ms.map(|ms| format!("due in {}", time(ms))),
+        message.lease_ms.map(|ms| format!("lease ends in {}", time(ms))),
+        json!(message)["failed_at"].as_str().map(|time| format!("failed at {time}")),
+        message.error.as_ref().map(|error| format!("error: {}", output::escape(error.as_bytes()))),
+    ];
+    Vec::from_iter(facts.into_iter().flatten()).join(", ")
 }

@@ -1,6 +1,6 @@
 //! Changes of single settings, and the consumers of a deleted group.
 
-use ringfort_request::{Configured, GroupUpdate};
+use ringfort_request::{Configured, GroupUpdate, SettleIf};
 
 use super::*;
 
@@ -73,9 +73,14 @@ fn the_bytes_of_the_steps_of_level_8_never_change() {
         backoff_ms: Some(2),
         has_jitter: Some(false),
     };
+    let settle = SettleIf { is_retry: true, ids: vec![2], generation: 3, state: Some(5) };
     for (step, bytes) in [
         (ConsumeStep::ClaimExisting(CLAIM), &b"\x0a\x01g\x7a\x04\x08\x01\x10\x05"[..]),
         (ConsumeStep::Update(update), b"\x0a\x01g\x82\x01\x08\x08\x01\x10\x00\x18\x02\x20\x00"),
+        (
+            ConsumeStep::SettleIf(settle),
+            b"\x0a\x01g\x8a\x01\x09\x08\x01\x12\x01\x02\x18\x03\x20\x05",
+        ),
     ] {
         let consume = Consume::new("g".into(), Some(step));
         assert_eq!((&consume.encode_to_vec()[..], consume.level()), (bytes, Some(FeatureLevel(8))));

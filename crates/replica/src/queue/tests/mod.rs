@@ -13,6 +13,7 @@ use ringfort_request::{
 
 use super::*;
 
+mod conditions;
 mod counts;
 mod failures;
 mod groups;
@@ -341,11 +342,8 @@ impl Model {
 
     /// Checks that each stored and unfinished message is in exactly one listing.
     fn check_listings(&mut self, name: &'static str) {
-        use JobState::{Backlog, Dead, Delayed, Pending, Waiting};
         let (stored, group) = (self.store.stored(), &self.groups[name]);
-        let listed = [Backlog, Delayed, Pending, Waiting, Dead]
-            .map(|state| self.store.list(name, state))
-            .concat();
+        let listed = conditions::checked_listings(&mut self.store, name);
         let mut ids =
             Vec::from_iter(listed.iter().map(|item| item.id).filter(|id| stored.contains(id)));
         ids.sort_unstable();

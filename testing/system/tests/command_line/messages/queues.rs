@@ -125,10 +125,10 @@ fn dead_messages_are_listed_retried_and_discarded() {
     consume(&target, "failing", "--count 6", "exit 1");
     assert_eq!(stream(&target, "dead s").exits(0).text(), "1\t2\ta\n2\t2\tb\n3\t2\tc\n");
     let first = stream(&target, "dead s --limit 1 -o json").exits(0).json();
-    let time = first["failed_at"].as_str().unwrap();
+    let (time, generation) = (first["failed_at"].as_str().unwrap(), &info(&target)["generation"]);
     assert_eq!(
         first,
-        json!({"id": 1, "deliveries": 2, "value": "a", "error": "exit status: 1", "failed_at": time})
+        json!({"id": 1, "deliveries": 2, "value": "a", "error": "exit status: 1", "failed_at": time, "generation": generation})
     );
     let listed = stream(&target, "list -o json").exits(0).json();
     assert_eq!((&listed["name"], &listed["groups"][0]["dead"]), (&json!("s"), &json!(3)));
@@ -139,6 +139,40 @@ fn dead_messages_are_listed_retried_and_discarded() {
     assert!(["ac", "ca"].contains(&&*consume(&target, "working", "--count 2", "cat")));
     assert_eq!(info(&target)["messages"], 0);
     stream(&target, "dead s --group absent").exits(1);
+}
+
+#[test]
+fn a_job_is_shown_by_its_id_and_is_changed_only_if_it_is_what_was_shown() {
+    let target = Target::start();
+    stream(&target, "group s --max-deliveries 1").exits(0);
+    stream(&target, "group s --group audit").exits(0);
+    add(&target, &["dies --delay 1ms", "later --delay 1h"]);
+    consume(&target, "failing", "--count 1", "exit 1");
+    let shown = stream(&target, "show s 1 -o json").exits(0).json();
+    let [first, second] = [0, 1].map(|group| &shown["groups"][group]);
+    assert_eq!(
+        [&shown["value"], &first["state"], &first["error"], &second["name"], &second["state"]],
+        ["dies", "dead", "exit status: 1", "audit", "backlog"]
+    );
+    assert!(stream(&target, "show s 2").exits(0).text().contains("group audit: delayed, due in"));
+    stream(&target, "show s 3").exits(1).says("its last id is 2");
+
+    let seen = format!("--if-generation {}", shown["generation"]);
+    let cancel = format!("discard s 1 2 --if-state delayed {seen}");
+    assert_eq!(stream(&target, &cancel).exits(1).says("because it is dead").text(), "1\n");
+    assert_eq!(
+        stream(&target, &format!("{cancel} -o json")).exits(1).json()["refused"],
+        json!([{"id": 1, "state": "dead"}, {"id": 2, "state": "finished"}])
+    );
+    assert_eq!(stream(&target, &format!("retry s --all {seen}")).exits(0).text(), "1\n");
+
+    stream(&target, "delete s").exits(0);
+    stream(&target, "group s").exits(0);
+    add(&target, &["other --delay 1h"]);
+    for line in ["discard s 1", "discard s --all", "retry s 1", "retry s --all"] {
+        stream(&target, &format!("{line} {seen}")).exits(1).says("created again");
+    }
+    assert_eq!(info(&target)["groups"][0]["delayed"], 1);
 }
 
 #[test]

@@ -63,6 +63,7 @@ const CONNECTING: &[(&str, &str, Needs, i32)] = &[
     ("stream delayed", "s", Permission, 0),
     ("stream waiting", "s", Permission, 0),
     ("stream dead", "s", Permission, 0),
+    ("stream show", "s 1", Permission, 0),
     ("stream retry", "s --all", Permission, 0),
     ("stream discard", "s 99", Permission, 1),
     ("stream retain", "s all", Permission, 0),

@@ -42,6 +42,7 @@ fn needed(path: &str, method: &str) -> Result<&'static str> {
         | "streams/{name}/groups/{group}/claim"
         | "streams/{name}/settings"
         | "streams/{name}/trim"
+        | "streams/{name}/messages/{id}"
         | "streams/{name}/groups/{group}/ack"
         | "streams/{name}/groups/{group}/extend"
         | "streams/{name}/groups/{group}/release"
@@ -88,6 +89,7 @@ pub(crate) fn sample(path: &str, method: &str) -> (String, Value, u16) {
         }
         (
             "/v1/streams/{name}/info"
+            | "/v1/streams/{name}/messages/{id}"
             | "/v1/streams/{name}/groups/{group}/pending"
             | "/v1/streams/{name}/groups/{group}/backlog"
             | "/v1/streams/{name}/groups/{group}/delayed"

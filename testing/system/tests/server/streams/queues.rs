@@ -300,3 +300,42 @@ fn dead_jobs_keep_their_errors_and_are_retried_and_discarded_at_once() -> Result
     assert_eq!(jobs.get("/info")?["groups"][0]["dead"], 0);
     Ok(())
 }
+
+#[test]
+fn a_condition_is_checked_or_refused_and_never_ignored() -> Result<()> {
+    let mut server = ServerOptions::new().holding_upgrade().start()?;
+    let mut jobs = Jobs(server.client().with_timeout(TIMEOUT));
+    jobs.send("PUT", "groups/g", json!({}))?;
+    jobs.append(1, json!({"delay": "1h"}))?;
+    let generation = jobs.get("/groups/g/delayed")?["generation"].clone();
+    let discard = |jobs: &mut Jobs, mut body: Value| {
+        body["ids"] = json!([1]);
+        jobs.send("POST", "groups/g/discard", body)
+    };
+    for condition in [json!({"if_state": "dead"}), json!({"if_generation": generation})] {
+        assert_eq!(discard(&mut jobs, condition)?["cause"], "needs_upgrade");
+    }
+    assert_eq!(jobs.get("/messages/1")?["cause"], "needs_upgrade");
+
+    server.kill()?;
+    server.restart_with(|options| options.unset("cluster.hold_upgrade"))?;
+    let mut jobs = Jobs(server.client().with_timeout(TIMEOUT));
+    let state =
+        |jobs: &mut Jobs| anyhow::Ok(jobs.get("/messages/1")?["groups"][0]["state"].clone());
+    wait_until("the upgrade", TIMEOUT, || Ok((state(&mut jobs)? == "delayed").then_some(())))?;
+    for (condition, status) in [
+        (json!({"if_state": null}), 400),
+        (json!({"if_state": "finished"}), 400),
+        (json!({"if_generation": null}), 400),
+        (json!({"if_generation": 0}), 400),
+        (json!({"if_generation": 1_u64 << 60}), 412),
+    ] {
+        assert_eq!(discard(&mut jobs, condition)?["status"], status);
+    }
+    let refused = &discard(&mut jobs, json!({"if_state": "dead"}))?["results"][0];
+    assert_eq!((&refused["status"], &refused["state"]), (&json!(412), &json!("delayed")));
+    let seen = json!({"if_state": "delayed", "if_generation": generation});
+    assert_eq!(discard(&mut jobs, seen)?, json!({"results": [{"status": 200}]}));
+    assert_eq!(state(&mut jobs)?, "finished");
+    Ok(())
+}

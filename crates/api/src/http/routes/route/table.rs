@@ -122,6 +122,8 @@ pub(super) const STREAM: RouteInfo = RouteInfo {
 };
 
 pub(super) const STREAM_INFO: RouteInfo = get("/v1/streams/{name}/info", Permission::Keys, PLAIN);
+pub(super) const MESSAGE: RouteInfo =
+    get("/v1/streams/{name}/messages/{id}", Permission::Keys, PLAIN);
 pub(super) const GROUP: RouteInfo = RouteInfo {
     path: "/v1/streams/{name}/groups/{group}",
     allow: "PUT, PATCH, DELETE",
@@ -319,6 +321,7 @@ pub const ROUTES: [&RouteInfo; 66] = [
     &STREAMS,
     &STREAM,
     &STREAM_INFO,
+    &MESSAGE,
     &GROUP,
     &CLAIM,
     &ACK,

@@ -33,7 +33,7 @@ pub use http::request::parse_txn_file;
 pub use http::{
     BuildInfo, ConnectionError, Hosts, HttpApi, HttpOptions, OPENAPI, ROUTES, RouteInfo, Surface,
 };
-pub use quotas::{NodeSpace, QuotasReport, quota_warnings};
+pub use quotas::{QuotasReport, quota_warnings};
 pub use redis_recording::{RedisDetails, RedisRecorder};
 pub use rules::cursor::key_of_cursor;
 pub use upstream::{ACCOUNTS_FOR_ROUTERS, CLUSTER_FOR_ROUTERS, LocalFuture, Upstream, refusal_of};

@@ -203,6 +203,7 @@ pub(crate) async fn full<'a>(
         is_encrypted: key.is_some(),
         excluded: if start.excluded.is_empty() { Vec::new() } else { backup.excluded.to_vec() },
         files,
+        location: target.location_of(&path),
         ..BackupReport::default()
     };
     let stored = Complete { calls, clock, made, file: Stored { path, bytes }, key, report };

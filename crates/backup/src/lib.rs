@@ -71,7 +71,7 @@ pub use partial::Lacking;
 pub use replay::{Verified, verify};
 pub use repository::{
     Choice, Expected, Listed, ListedPoint, Point, PointId, Problem, ReadTurn, Retention,
-    add_known_damage, choose, find_loss, list, list_points,
+    add_known_damage, check, choose, find_loss, list, list_points,
 };
 pub use restore::{
     Abandoned, Chosen, Expired, Growth, Portion, Prepared, Restore, Restored, Selection, abandon,

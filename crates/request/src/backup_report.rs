@@ -47,6 +47,9 @@ pub struct BackupReport {
     /// The prefixes and the names of the caches that the backup leaves out.
     #[prost(string, repeated, tag = 13)]
     pub excluded: Vec<String>,
+    /// The absolute path or the URL of the full backup's file. `None`: the backup went to standard output.
+    #[prost(string, optional, tag = 14)]
+    pub location: Option<String>,
 }
 
 /// The files of a restore point.

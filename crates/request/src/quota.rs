@@ -145,6 +145,8 @@ pub struct QuotaStatus {
     pub quota: Quota,
     /// The sum of the latest figures of all shards, for one copy.
     pub used_bytes: u64,
+    /// The part of those bytes that is in streams.
+    pub stream_bytes: u64,
     /// The number of keys, without streams and messages.
     pub keys: u64,
     /// Whether every shard has reported a complete count. Until then, the figures are lower bounds.
@@ -153,6 +155,8 @@ pub struct QuotaStatus {
     pub is_stale: bool,
     /// Why a cache that is not paused refuses writes.
     pub blocked_by: Option<Unevictable>,
+    /// Whether any shard has evicted keys of the cache within about a minute.
+    pub is_evicting: bool,
     /// The writes that this worker has refused. A node's figure is the sum over its workers.
     pub refused: u64,
     /// The keys that were evicted from shards while this worker led them. A node's figure is the sum over its workers.

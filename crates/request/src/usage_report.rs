@@ -27,6 +27,9 @@ pub struct ShardUsage {
     pub offered_bytes: u64,
     #[prost(uint64, tag = 5)]
     pub offered_age_us: u64,
+    /// Whether the sender has evicted keys of the cache within the last minute. Version 0.4.0 neither sends nor reads this field.
+    #[prost(bool, tag = 6)]
+    pub is_evicting: bool,
 }
 
 /// The counter of a quota at one position of a shard's log.

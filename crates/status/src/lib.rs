@@ -15,6 +15,7 @@ pub mod doctor;
 mod failed_check;
 mod groups;
 pub mod health;
+pub mod quotas;
 mod resources;
 pub mod text;
 

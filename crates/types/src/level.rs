@@ -38,6 +38,8 @@ impl FeatureLevel {
     pub const BACKUP_ENCRYPTION: Self = Self(8);
     /// The schedule of backups can exclude prefixes.
     pub const BACKUP_EXCLUSIONS: Self = Self(8);
+    /// The record of the backups says where a backup is, which backup is lost, and whether a target is missing.
+    pub const BACKUP_LOCATIONS: Self = Self(8);
     /// One message between two nodes confirms the reads of all their shards.
     pub const TERM_CHECKS: Self = Self(8);
     /// Replicas remove the keys of a flushed Redis database by ranges.

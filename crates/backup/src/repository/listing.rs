@@ -135,7 +135,7 @@ pub async fn list(target: &Target) -> Result<Vec<Listed>, Error> {
 }
 
 /// Returns the backup, followed by the foreign files among its changes.
-async fn inspect(target: &Target, full: Stored) -> Result<Vec<Listed>, Error> {
+pub(super) async fn inspect(target: &Target, full: Stored) -> Result<Vec<Listed>, Error> {
     let mut backup = Listed { name: name_of(&full), ..Listed::default() };
     let is_named_by_ringfort = cluster_of(&backup.name).is_some();
     backup.header = backup.unless_refused(target.head(&full, HEADER_BYTES).await)?;

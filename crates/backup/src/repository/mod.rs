@@ -9,6 +9,7 @@
 //!
 //! A problem of one file concerns only its own backup. An outage of the whole store ends the listing, the choice and the retention.
 
+mod check;
 mod choice;
 mod clocks;
 mod damage;
@@ -22,6 +23,7 @@ use std::path::{Path, PathBuf};
 
 use crate::format_time;
 use crate::target::{EXTENSION, Stored};
+pub use check::check;
 pub(crate) use choice::{Candidates, find, location};
 pub use choice::{Choice, choose};
 pub(crate) use damage::mark_damaged;

@@ -1,7 +1,7 @@
 //! The changes that the schedulers make to the record of the backups. `now_ms` is the present time on the changing node.
 
 use ringfort_status::backups::{
-    BackupRun, BackupsView, GoodBackup, Schedule, ScheduledBackup, WantedBackup,
+    BackupRun, BackupsView, GoodBackup, LostBackup, Schedule, ScheduledBackup, WantedBackup,
 };
 
 use super::Proof;
@@ -31,6 +31,8 @@ pub enum Change {
     ForgetFailures,
     /// The first backup of a mirror waits for the copy, and must not count as late meanwhile.
     Postpone,
+    /// The node has a target, although the record says that no node has one.
+    HasTarget,
     /// The node has looked for the files of this stored backup.
     Checked { node: String, backup: ScheduledBackup, proof: Proof },
 }
@@ -58,6 +60,7 @@ impl Change {
             Self::End { node, result } => end(record, node, result.as_ref(), now_ms),
             Self::ForgetFailures => record.run.iter_mut().for_each(forget_failures),
             Self::Postpone => record.scheduled_unix_ms = now_ms,
+            Self::HasTarget => record.lacks_target = false,
             Self::Checked { node, backup, proof } => {
                 note_proof(record, node, backup, proof, now_ms);
             }
@@ -95,28 +98,37 @@ fn note_proof(
     proof: &Proof,
     now_ms: u64,
 ) {
-    let Some(last) = record.last_scheduled.as_mut().filter(|last| *last == checked) else {
+    let (backup, is_newest) = (&checked.backup, record.last_scheduled.is_some());
+    let remaining = record.lost.as_mut().and_then(|lost| lost.remaining.as_mut());
+    let Some(last) = record.last_scheduled.as_mut().or(remaining).filter(|last| *last == checked)
+    else {
         return;
     };
-    let backup = &checked.backup;
     match proof {
         Proof::Whole => {
             let was_withdrawn = last.proven_unix_ms.replace(now_ms).is_none();
             (last.node, last.problem) = (node.to_owned(), None);
-            record.losses.take_if(|_| now_ms.abs_diff(backup.unix_ms) > HOUR);
-            if was_withdrawn {
+            record.losses.take_if(|_| is_newest && now_ms.abs_diff(backup.unix_ms) > HOUR);
+            if is_newest && was_withdrawn {
                 offer(record, backup.clone(), now_ms);
             }
         }
-        Proof::Lost(why) if last.node == node => {
-            lose(record, &backup.name, &format!("on node {node}, {why}"), now_ms);
-        }
-        Proof::Lost(why) => {
-            let reason = format!(
-                "node {} has stopped checking the last backup, and on node {node}, {why}",
-                last.node
-            );
+        Proof::Lost(why, older) => {
+            let reason = match last.node == node {
+                true => format!("on node {node}, {why}"),
+                false => format!(
+                    "node {} has stopped checking the last backup, and on node {node}, {why}",
+                    last.node
+                ),
+            };
             lose(record, &backup.name, &reason, now_ms);
+            let lost =
+                record.lost.get_or_insert(LostBackup { reason: text(&reason), remaining: None });
+            lost.remaining = older.as_deref().map(|older| ScheduledBackup {
+                node: node.to_owned(),
+                proven_unix_ms: Some(now_ms),
+                ..older.clone()
+            });
         }
         Proof::Unknown(_) | Proof::NodeIsLost => {
             let why = match proof {

@@ -23,19 +23,12 @@ const SEARCH_TIME: Duration = Duration::from_secs(10);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Proof {
     Whole,
-    /// A file is missing, damaged or unreadable, or the key does not open the backup.
-    Lost(String),
+    /// A file is missing, damaged or unreadable, or the key does not open the backup. The second field has the newest older backup.
+    Lost(String, Option<Box<ScheduledBackup>>),
     /// The check could not be made.
     Unknown(String),
     /// The node that has last seen the files is lost, and no other node has found them.
     NodeIsLost,
-}
-
-impl From<Result<Option<String>, String>> for Proof {
-    /// Takes the result of a search for a loss.
-    fn from(loss: Result<Option<String>, String>) -> Self {
-        loss.map_or_else(Self::Unknown, |loss| loss.map_or(Self::Whole, Self::Lost))
-    }
 }
 
 /// Since when a value has stayed the same, by the monotonic clock.
@@ -115,7 +108,7 @@ impl Prover {
                     !standing.is_holder || last.problem.is_some() || standing.age >= STORE_EVERY
                 }
                 Proof::Unknown(_) => last.problem.is_none() || last.proven_unix_ms.is_some(),
-                Proof::Lost(_) | Proof::NodeIsLost => true,
+                Proof::Lost(..) | Proof::NodeIsLost => true,
             };
             // The result is offered until the record has it, or until the next check is due.
             let action = is_news.then(|| Action::Store(proof.clone()));

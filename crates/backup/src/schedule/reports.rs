@@ -69,6 +69,8 @@ fn note_point(record: &mut BackupsView, report: &BackupReport, from: Reporter<'_
     let backup = GoodBackup {
         name: text(&report.name),
         unix_ms,
+        // A location that was shortened would name another file.
+        location: report.location.clone().filter(|location| text(location) == *location),
         is_continuous: report.is_continuous,
         lacks_encryption: report.lacks_encryption,
         is_encrypted: report.is_encrypted && from.level >= FeatureLevel::BACKUP_ENCRYPTION,
@@ -83,6 +85,7 @@ fn note_point(record: &mut BackupsView, report: &BackupReport, from: Reporter<'_
     if files.is_some_and(|files| files.unlisted.is_some()) {
         record.last_good.take_if(|good| good.name == backup.name);
     } else {
+        record.lost = None;
         offer(record, backup, now_ms);
     }
 }
@@ -98,7 +101,7 @@ fn note_scheduled(
     // The earlier backup is no longer checked, so it must not stay good even if a clock has given it a later time.
     record.last_good.take_if(|good| !good.is_manual);
     record.losses.take_if(|_| earlier.is_some());
-    record.wanted = None;
+    (record.wanted, record.lost) = (None, None);
     record.last_scheduled = Some(ScheduledBackup {
         backup,
         node: node.to_owned(),

@@ -122,6 +122,9 @@ impl Scheduler {
 
     /// Decides the next step. `None`: there is nothing to do.
     pub fn look(&mut self, situation: &Situation<'_>) -> Option<Step> {
+        if situation.has_target && situation.record.lacks_target {
+            return Some(Step::Change(Change::HasTarget));
+        }
         let view = situation.clock.view(situation.now, situation.unix_ms, situation.record.clone());
         self.schedule(situation, &view).or_else(|| self.prove(situation, &view))
     }
@@ -132,8 +135,8 @@ impl Scheduler {
     }
 
     fn prove(&mut self, situation: &Situation<'_>, view: &BackupsView) -> Option<Step> {
-        let (last, node) = (situation.record.last_scheduled.as_ref()?, self.node.clone());
-        let proven_ms = view.last_scheduled.as_ref()?.proven_unix_ms.unwrap_or(0);
+        let (last, node) = (situation.record.checked()?, self.node.clone());
+        let proven_ms = view.checked()?.proven_unix_ms.unwrap_or(0);
         let standing = Standing {
             is_holder: last.node == node,
             is_holder_absent: situation.running().all(|running| running != last.node),

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use ringfort_request::{BackupReport, ManualReport, ReportedFiles};
-use ringfort_status::backups::{BackupClock, BackupsView, Schedule};
+use ringfort_status::backups::{BackupClock, BackupsView, GoodBackup, Schedule, ScheduledBackup};
 use ringfort_status::{ConditionView, NodeState};
 use ringfort_types::{FeatureLevel, Monotonic};
 
@@ -230,7 +230,7 @@ fn a_backup_that_loses_a_file_is_replaced_with_growing_pauses() {
     let mut pair = Pair::after_a_backup();
     pair.pass(4000);
     assert_eq!(pair.warnings(), "");
-    pair.nodes[0].proof = Some(Proof::Lost("it is missing".into()));
+    pair.nodes[0].proof = Some(Proof::Lost("it is missing".into(), None));
     for pause in [0, 600, 1200] {
         assert!((pause..pause + 65).contains(&pair.until_run_on(0)));
         assert!(pair.good().is_none() && pair.warnings().contains("on node a, it is missing"));
@@ -245,9 +245,42 @@ fn a_lost_backup_is_not_good_while_the_schedule_is_off() {
     pair.record.set_schedule(Schedule { enabled: false, ..Schedule::default() }, NOON);
     pair.pass(4000);
     assert_eq!(pair.good(), Some("first"));
-    pair.nodes[0].proof = Some(Proof::Lost("it is missing".into()));
+    pair.nodes[0].proof = Some(Proof::Lost("it is missing".into(), None));
     pair.pass(65);
     assert_eq!((pair.good(), pair.record.runner()), (None, None));
+    assert!(pair.warnings().contains("it is missing. The nodes have found no older backup"));
+}
+
+#[test]
+fn the_backup_that_remains_after_a_loss_is_checked_until_a_new_backup_is_made() {
+    let mut pair = Pair::after_a_backup();
+    pair.record.set_schedule(Schedule { enabled: false, ..Schedule::default() }, NOON);
+    let lost = |older: &str| {
+        let backup = GoodBackup { name: older.into(), ..GoodBackup::default() };
+        let older = ScheduledBackup { backup, ..ScheduledBackup::default() };
+        Proof::Lost("it is missing".into(), Some(Box::new(older)))
+    };
+    for (proof, text) in [
+        (lost("older"), "remains in the target is older."),
+        (Proof::Unknown("no answer".into()), "unknown whether the older backup older remains"),
+        (Proof::Whole, "remains in the target is older."),
+        (lost("oldest"), "remains in the target is oldest."),
+    ] {
+        pair.nodes[0].proof = Some(proof);
+        pair.pass(65);
+        assert!(pair.good().is_none() && pair.warnings().contains(text), "{}", pair.warnings());
+    }
+    pair.report(None, &point("hand", pair.times(0).1));
+    assert_eq!((pair.good(), &*pair.warnings()), (Some("hand"), ""));
+}
+
+#[test]
+fn a_node_with_a_target_ends_the_warning_that_no_node_has_one() {
+    let mut pair = Pair::after_a_backup();
+    pair.record.lacks_target = true;
+    assert!(pair.warnings().starts_with("no node has the setting backup.target"));
+    pair.pass(1);
+    assert_eq!(pair.warnings(), "");
 }
 
 #[test]
@@ -292,7 +325,7 @@ fn a_continuous_backup_is_good_only_while_its_checks_succeed() {
 
 #[test]
 fn the_backup_of_a_lost_node_is_good_only_if_another_node_finds_it() {
-    let lost = Some(Proof::Lost("it is missing".into()));
+    let lost = Some(Proof::Lost("it is missing".into(), None));
     for (proof, good, runner) in
         [(Some(Proof::Whole), Some("first"), None), (lost, None, Some("b")), (None, None, None)]
     {

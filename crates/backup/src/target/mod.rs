@@ -210,6 +210,17 @@ impl Target {
         }
     }
 
+    /// How a command in any working directory names a file. `None`: the file is a stream, or its path is no text.
+    pub(crate) fn location_of(&self, path: &Path) -> Option<String> {
+        match &self.store {
+            Store::Standard | Store::Spooled(_) => None,
+            Store::Directory(root) => {
+                std::path::absolute(root.join(path)).ok()?.into_os_string().into_string().ok()
+            }
+            Store::S3(_) | Store::Memory(_) => Some(self.name_of(path)),
+        }
+    }
+
     /// Begins a file. An existing one is never replaced.
     pub(crate) async fn create(&self, path: &Path, is_new_name: bool) -> Result<Sink, Error> {
         let name = self.name_of(path);

@@ -4,13 +4,14 @@ use std::io::{self, IsTerminal};
 
 use ringfort_client::{Client, Quota, QuotaOptions};
 use ringfort_request::Cause;
+use ringfort_status::quotas::QuotaRow;
 use serde_json::json;
 
 use super::confirm::{self, Decision};
 use crate::arguments::Connection;
 use crate::arguments::quota::{Limit, QuotaCommand, SetArguments};
 use crate::exit::{Exit, Failure};
-use crate::output::{self, Format, grouped, human_size};
+use crate::output::{self, Format};
 
 pub(super) async fn run(command: &QuotaCommand) -> Result<Exit, Failure> {
     match command {
@@ -21,9 +22,7 @@ pub(super) async fn run(command: &QuotaCommand) -> Result<Exit, Failure> {
 }
 
 pub(super) fn import_warning(quota: &Quota) -> String {
-    let Quota { name, prefix, used_bytes, limit_bytes, .. } = quota;
-    let (used, limit) =
-        (marked(quota, &human_size(*used_bytes)), human_size(limit_bytes.unwrap_or(0)));
+    let (Quota { name, prefix, .. }, QuotaRow { used, limit, .. }) = (quota, QuotaRow::of(quota));
     format!(
         "warning: imported keys with the prefix {prefix:?} belong to the cache {name:?}, and may be evicted. The cache uses {used} of {limit}"
     )
@@ -77,6 +76,9 @@ async fn list(connection: &Connection) -> Result<Exit, Failure> {
         Format::Json => output::print_json(&json!(all))?,
         Format::Table => {
             output::print(table(&all.quotas).as_bytes())?;
+            if let Some(outside) = &all.outside {
+                output::say(&output::escape(outside.as_bytes()));
+            }
             warn(&all.warnings);
         }
     }
@@ -99,30 +101,12 @@ async fn delete(name: &str, connection: &Connection) -> Result<Exit, Failure> {
 fn table(quotas: &[Quota]) -> String {
     let mut table =
         output::unbroken_table(["NAME", "PREFIX", "KEYS", "USED", "LIMIT", "WHEN FULL", "STATE"]);
-    let text = |text: &str| output::escape(text.as_bytes());
     for quota in quotas {
-        let blocked =
-            quota.blocked_by.as_ref().map(|it| format!("full of {}", it.replace('_', " ")));
-        table.add_row([
-            text(&quota.name),
-            text(&quota.prefix),
-            marked(quota, &grouped(quota.keys)),
-            marked(quota, &human_size(quota.used_bytes)),
-            quota.limit_bytes.map_or("-".into(), human_size),
-            text(if quota.limit_bytes.is_some() { &quota.when_full } else { "-" }),
-            text(blocked.as_ref().unwrap_or(&quota.state)),
-        ]);
+        let QuotaRow { keys, used, limit, when_full, state, .. } = QuotaRow::of(quota);
+        let cells = [&quota.name, &quota.prefix, &keys, &used, &limit, &when_full, &state];
+        table.add_row(cells.map(|cell| output::escape(cell.as_bytes())));
     }
     output::table_text(table)
-}
-
-/// A figure of a quota, which says so if it is not exact.
-fn marked(quota: &Quota, figure: &str) -> String {
-    match quota {
-        Quota { estimated: true, used_bytes: 0, .. } => "unknown".into(),
-        Quota { estimated: true, .. } => format!("about {figure}"),
-        _ => figure.into(),
-    }
 }
 
 fn warn(warnings: &[String]) {

@@ -229,24 +229,34 @@ pub(super) fn is_host(text: &str) -> bool {
     (1..=253).contains(&text.len()) && text.bytes().all(known)
 }
 
-const SIZES: [(&str, u64); 8] = [
+const SIZES: [(&str, u64); 10] = [
     ("", 1),
     ("B", 1),
     ("KiB", 1 << 10),
     ("MiB", 1 << 20),
     ("GiB", 1 << 30),
+    ("TiB", 1 << 40),
     ("kB", 1000),
     ("MB", 1_000_000),
     ("GB", 1_000_000_000),
+    ("TB", 1_000_000_000_000),
 ];
 
-/// Reads a size such as `8MiB`. `bytesize` does not fit: it reads `1.000` as one byte, and the ambiguous `512m` as 512 MB.
+/// Reads a size such as `8MiB`, or `1.5 GiB` as the tables print it.
+///
+/// `bytesize` does not fit: it reads `1.000` as one byte, and the ambiguous `512m` as 512 MB.
 pub(crate) fn parse_size(text: &str) -> Option<u64> {
     let digits = text.bytes().take_while(u8::is_ascii_digit).count();
-    let (number, unit) = text.split_at(digits);
+    let (number, rest) = text.split_at(digits);
+    let (tenths, unit) =
+        rest.strip_prefix('.').map_or(Some(("0", rest)), |it| it.split_at_checked(1))?;
     let unit = unit.strip_prefix(' ').unwrap_or(unit);
     let (_, factor) = SIZES.iter().find(|(name, _)| name.eq_ignore_ascii_case(unit))?;
-    number.parse::<u64>().ok()?.checked_mul(*factor)
+    if *factor == 1 && rest.starts_with('.') {
+        return None;
+    }
+    let fraction = (tenths.parse::<u64>().ok()? * factor).div_ceil(10);
+    number.parse::<u64>().ok()?.checked_mul(*factor)?.checked_add(fraction)
 }
 
 /// Writes a size with the largest binary unit that keeps it whole.
@@ -257,4 +267,20 @@ pub(crate) fn format_size(bytes: u64) -> String {
         }
     }
     format!("{bytes}B")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_size_is_read_as_it_is_printed() {
+        for bytes in [1023, 1536, 256 << 20, 1 << 40] {
+            assert_eq!(parse_size(&ringfort_status::text::human_size(bytes)), Some(bytes));
+        }
+        assert_eq!(parse_size("1TiB"), Some(1 << 40));
+        for wrong in ["1.000", "1.5", "1.25GiB", "1.GiB", ".5GiB", "512m", "99999999TiB"] {
+            assert_eq!(parse_size(wrong), None, "{wrong}");
+        }
+    }
 }

@@ -2,6 +2,7 @@
 
 use http::header::CONTENT_TYPE;
 use http::{HeaderValue, Method};
+pub use ringfort_request::status::QuotaView as Quota;
 use ringfort_retry::RetrySafety::Idempotent;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -59,37 +60,17 @@ impl QuotaOptions {
     }
 }
 
-/// A quota with its usage.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
-#[non_exhaustive]
-pub struct Quota {
-    /// The name under which the quota was set.
-    pub name: String,
-    /// The prefix of the keys and streams that count.
-    pub prefix: String,
-    /// A quota without a limit only counts.
-    pub limit_bytes: Option<u64>,
-    /// `refuse`, or `evict` for a cache.
-    pub when_full: String,
-    /// The names and values of one copy, and 128 bytes for each key, stream and message.
-    pub used_bytes: u64,
-    /// The number of keys below the prefix.
-    pub keys: u64,
-    /// Whether the usage and the keys are estimates, because a shard is still counting or has stopped reporting.
-    #[serde(default)]
-    pub estimated: bool,
-    /// `counting`, `active`, `paused` or `removing`.
-    pub state: String,
-    /// `streams` or `held_keys`, if a cache refuses writes because it cannot evict what fills it.
-    pub blocked_by: Option<String>,
-}
-
 /// The answer of [`Client::quotas`].
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[non_exhaustive]
 pub struct Quotas {
     /// The quotas in the order of their prefixes.
     pub quotas: Vec<Quota>,
+    /// An estimate of the bytes of keys and values that no quota covers. `None`: it is unknown, there is no quota, or the caller lacks the
+    /// permission `cluster`.
+    pub outside_bytes: Option<u64>,
+    /// The same as a sentence for people, which says how exact the figure is.
+    pub outside: Option<String>,
     /// Problems with their remedies, for people.
     pub warnings: Vec<String>,
 }

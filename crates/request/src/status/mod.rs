@@ -5,11 +5,13 @@
 
 mod answers;
 mod floor;
+mod quota;
 mod report;
 mod states;
 mod warning;
 
 pub use answers::{ChangeDocument, Formed, NodesDocument, ReadyCheck, Standing};
+pub use quota::QuotaView;
 pub use report::{
     CatalogView, ClusterSettingsView, ConditionView, NodeView, ProblemView, QuotaWarning,
     RecoveryView, ReplicaView, Report, ShardView, TablesView, TaskView, UpgradeView, ZoneView,

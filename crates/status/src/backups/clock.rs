@@ -164,6 +164,7 @@ fn times(record: &mut BackupsView) -> impl Iterator<Item = &mut u64> {
     let of_last = record
         .last_scheduled
         .iter_mut()
+        .chain(record.lost.iter_mut().filter_map(|lost| lost.remaining.as_mut()))
         .flat_map(|last| [Some(&mut last.backup.unix_ms), last.proven_unix_ms.as_mut()]);
     let others = [
         Some(&mut record.scheduled_unix_ms),

@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use ringfort_request::Backoff;
+use ringfort_types::FeatureLevel;
 use serde::{Deserialize, Serialize};
 
 const SECOND: u64 = 1000;
@@ -39,7 +40,7 @@ pub struct BackupsView {
     pub gap_reason: Option<String>,
     /// Why the older backups were not deleted the last time.
     pub retention_problem: Option<String>,
-    /// Only in the answer to a change of the schedule: no node has a target, so the schedule makes no backup yet.
+    /// No node has had a target since the schedule was last set. This is stored from feature level 8.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub lacks_target: bool,
     /// Only in answers: the present time, by the same clock as the other times. A time of 0 is unknown.
@@ -54,6 +55,9 @@ pub struct BackupsView {
     /// How many scheduled backups in a row have lost files within an hour.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub losses: Option<u32>,
+    /// The newest backup of the schedule is lost, and no backup has been made since. This is stored from feature level 8.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub lost: Option<LostBackup>,
     /// The backups that were started by hand, and have not ended in order.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub manual: Vec<ManualBackup>,
@@ -162,6 +166,9 @@ pub struct GoodBackup {
     pub name: String,
     /// The time of its data.
     pub unix_ms: u64,
+    /// The absolute path or the URL of that file. `None`: unknown, or standard output. This is stored from feature level 8.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub location: Option<String>,
     /// The backup is continuous, and may have newer restore points that are not reported yet.
     #[serde(rename = "continuous", skip_serializing_if = "std::ops::Not::not")]
     pub is_continuous: bool,
@@ -196,6 +203,15 @@ pub struct ScheduledBackup {
     pub proven_unix_ms: Option<u64>,
     /// Why the latest check has proven nothing.
     pub problem: Option<String>,
+}
+
+/// The loss of the newest scheduled backup.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(default)]
+pub struct LostBackup {
+    pub reason: String,
+    /// The newest older backup in the target, which the nodes check instead. It does not count as good, because it may be from before a restore.
+    pub remaining: Option<ScheduledBackup>,
 }
 
 /// Why a backup is due early.
@@ -268,13 +284,36 @@ impl BackupsView {
         self.schedule.as_ref().filter(|schedule| schedule.enabled)
     }
 
-    /// Sets the schedule, and forgets the backups by hand that have stopped. Setting the same schedule again changes nothing else.
+    /// Sets the schedule, and forgets the backups by hand that have stopped. Confirming a schedule that is off also dismisses a loss.
     pub fn set_schedule(&mut self, schedule: Schedule, now_ms: u64) {
         self.manual
             .retain(|backup| backup.is_running(now_ms) && backup.seen_unix_ms <= now_ms + MINUTE);
         if self.schedule.as_ref() != Some(&schedule) {
             (self.schedule, self.scheduled_unix_ms) = (Some(schedule), now_ms);
+        } else if !schedule.enabled {
+            self.lost = None;
         }
+    }
+
+    /// The record without the members that a cluster at this level does not store.
+    #[must_use]
+    pub fn stored_at(mut self, level: FeatureLevel) -> Self {
+        if level < FeatureLevel::BACKUP_LOCATIONS {
+            (self.lost, self.lacks_target) = (None, false);
+            let scheduled = self.last_scheduled.iter_mut().map(|last| &mut last.backup);
+            scheduled.chain(&mut self.last_good).for_each(|backup| backup.location = None);
+        }
+        self
+    }
+
+    /// The backup whose files the nodes check.
+    #[must_use]
+    pub fn checked(&self) -> Option<&ScheduledBackup> {
+        self.last_scheduled.as_ref().or(self.remaining())
+    }
+
+    pub(super) fn remaining(&self) -> Option<&ScheduledBackup> {
+        self.lost.as_ref()?.remaining.as_ref()
     }
 
     /// Forgets all backups, so that the next scheduled backup is due at once.
@@ -285,7 +324,7 @@ impl BackupsView {
 
     /// Forgets the good backups, and keeps the latest run.
     pub fn forget_good_backups(&mut self, now_ms: u64) {
-        (self.last_good, self.last_scheduled, self.wanted) = (None, None, None);
+        (self.last_good, self.last_scheduled, self.wanted, self.lost) = (None, None, None, None);
         if self.schedule.is_some() {
             self.scheduled_unix_ms = now_ms;
         }
@@ -396,7 +435,7 @@ mod tests {
         let view: BackupsView = serde_json::from_str(stored).unwrap();
         let warnings = view.warnings(7);
         assert!(view.last_good.unwrap().is_continuous);
-        assert!(warnings[0].ends_with("has begun again: rolled back"), "{warnings:?}");
+        assert!(warnings[0].contains("has begun again: rolled back"), "{warnings:?}");
         assert!(warnings[1].starts_with("the backup b is not encrypted"), "{warnings:?}");
     }
 
@@ -433,7 +472,9 @@ mod tests {
             );
             assert_eq!(
                 view.warnings(NOON),
-                ["the scheduled backup failed, and will be retried: full"]
+                [
+                    "the scheduled backup failed, and will be retried: full. Correct that cause, or backup.target. The nodes then retry by themselves, within an hour"
+                ]
             );
         }
     }

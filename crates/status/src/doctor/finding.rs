@@ -18,6 +18,18 @@ pub enum Severity {
     Notice,
 }
 
+/// What a finding is about. A page of the dashboard shows the findings of its subject.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Subject {
+    /// Anything that has no subject of its own.
+    Cluster,
+    /// Backups and restores.
+    Backups,
+    /// Quotas and caches.
+    Quotas,
+}
+
 /// The part of the cluster that a finding blames.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Culprit {
@@ -46,9 +58,8 @@ pub struct Finding {
     pub evidence: String,
     /// What the operator can do.
     pub remedy: String,
-    /// Whether it concerns backups or a restore.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub about_backups: bool,
+    /// What it is about.
+    pub subject: Subject,
     /// What is at fault. Empty if the finding describes an effect, the load or the configuration.
     #[serde(skip)]
     pub culprits: Vec<Culprit>,
@@ -64,7 +75,7 @@ impl Finding {
             summary,
             evidence: String::new(),
             remedy: String::new(),
-            about_backups: false,
+            subject: Subject::Cluster,
             culprits: Vec::new(),
         }
     }
@@ -97,6 +108,10 @@ impl Finding {
     /// Names the node that shows the problem, without blaming that node.
     pub(super) fn seen_on(self, node: &str) -> Self {
         Self { node: Some(node.to_owned()), ..self }
+    }
+
+    pub(super) fn about(self, subject: Subject) -> Self {
+        Self { subject, ..self }
     }
 
     pub(super) fn evidence(self, evidence: impl Into<String>) -> Self {

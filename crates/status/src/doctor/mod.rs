@@ -5,5 +5,5 @@ mod finding;
 mod survey;
 
 pub use checks::all as findings;
-pub use finding::{Culprit, Finding, Severity};
+pub use finding::{Culprit, Finding, Severity, Subject};
 pub use survey::{Missing, Survey};

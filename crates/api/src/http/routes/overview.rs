@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use ringfort_auth::Verb;
 use ringfort_request::{Code, Refusal};
+use ringfort_status::backups::BackupStatus;
 use ringfort_status::diagnostics::{DiagnosticsReport, RequestsView, TrafficView};
 use ringfort_status::doctor::{self, Finding, Missing, Survey};
 use ringfort_status::health::{Health, copies};
@@ -31,6 +32,7 @@ struct Overview<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     requests: Option<RequestsView>,
     next_backup_unix_ms: Option<u64>,
+    backups: BackupStatus,
     /// With an empty list of shards.
     cluster: ClusterReport,
 }
@@ -78,6 +80,9 @@ pub(super) async fn overview<B: Administration>(
     let not_ready = own.and_then(|own| own.not_ready.first()).map(|check| check.name.as_str());
     let (health, shards) = (Health::of(&cluster, not_ready), std::mem::take(&mut cluster.shards));
     let copies = shards.iter().map(|shard| copies::working(&cluster, shard)).min();
+    // A record that was never stored has no times.
+    let backups = cluster.backups.clone().unwrap_or_default();
+    let now_ms = backups.now_unix_ms.unwrap_or_default();
     Ok(Reply::json(render(&Overview {
         state: health.state.as_str(),
         summary: health.summary,
@@ -92,10 +97,8 @@ pub(super) async fn overview<B: Administration>(
         resources: survey.reports.iter().map(|report| (&*report.node, &report.resources)).collect(),
         traffic: survey.traffic(),
         requests: (inquiry == Inquiry::Requests).then(|| requests(&survey)),
-        next_backup_unix_ms: cluster
-            .backups
-            .as_ref()
-            .and_then(|backups| backups.due_ms(backups.now_unix_ms?)),
+        next_backup_unix_ms: backups.due_ms(now_ms),
+        backups: backups.status(now_ms),
         cluster,
     })))
 }

@@ -3,11 +3,13 @@
 use bytes::Bytes;
 use http::Method;
 use ringfort_auth::Verb;
-use ringfort_request::quota::{Quota, QuotaStatus, Unevictable};
+use ringfort_request::quota::{Quota, QuotaStatus};
+use ringfort_request::status::QuotaView;
 use ringfort_request::{Context, QuotaChange, QuotaUpdate, Refusal};
 use ringfort_status::QuotaWarning;
+use ringfort_status::quotas::QuotaRow;
 use ringfort_types::Outcome;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::cluster::render;
@@ -34,7 +36,7 @@ struct Definition<'a> {
     confirm: bool,
 }
 
-#[derive(Deserialize, Serialize, PartialEq, Eq)]
+#[derive(Deserialize, PartialEq, Eq)]
 #[serde(rename_all = "lowercase")]
 enum WhenFull {
     Refuse,
@@ -53,9 +55,15 @@ pub(super) async fn list<B: Administration>(
     if caller.check(Verb::Cluster, b"").is_err() {
         report.quotas.retain(|it| caller.check(Verb::Read, &it.quota.prefix).is_ok());
         report.warnings.retain(|warning| warning.quota.is_some());
+        report.outside = None;
     }
     let quotas = Vec::from_iter(report.quotas.iter().map(document));
-    Ok(Reply::json(render(&json!({ "quotas": quotas, "warnings": warnings(&report) }))))
+    Ok(Reply::json(render(&json!({
+        "quotas": quotas,
+        "outside_bytes": report.outside.and_then(|outside| outside.bytes),
+        "outside": report.outside.map(|outside| outside.to_string()),
+        "warnings": warnings(&report),
+    }))))
 }
 
 pub(super) async fn change<B: Administration>(
@@ -157,27 +165,10 @@ fn check_cache(call: &Call<'_>, quota: &Quota) -> Result<(), Refusal> {
 }
 
 fn document(status: &QuotaStatus) -> Value {
-    let quota = &status.quota;
-    let state = match quota {
-        Quota { is_removing: true, .. } => "removing",
-        Quota { is_paused: true, .. } => "paused",
-        _ if status.is_counted => "active",
-        _ => "counting",
-    };
-    json!({
-        "name": quota.name,
-        "prefix": String::from_utf8_lossy(&quota.prefix),
-        "limit_bytes": quota.limit_bytes,
-        "when_full": if quota.is_cache { WhenFull::Evict } else { WhenFull::Refuse },
-        "used_bytes": status.used_bytes,
-        "keys": status.keys,
-        "estimated": !status.is_exact(),
-        "state": state,
-        "blocked_by": status.blocked_by.map(|cause| match cause {
-            Unevictable::Streams => "streams",
-            Unevictable::HeldKeys => "held_keys",
-        }),
-    })
+    let view = QuotaView::from(status);
+    let mut document = json!(view);
+    document["shown"] = json!(QuotaRow::of(&view));
+    document
 }
 
 /// The warnings about the cluster, and about the quotas that are left in the report.

@@ -14,6 +14,10 @@ const WRITE_SHARE: u64 = 8;
 const STUCK_AFTER: Duration = Duration::from_millis(500);
 /// A cache is reported as blocked when it has stayed at its limit for this long without shrinking.
 const BLOCKED_AFTER: Duration = Duration::from_secs(10);
+/// A worker says for this long that it has evicted keys, in each of its reports.
+const EVICTING_FOR: Duration = Duration::from_secs(60);
+/// Such a report holds for two repetitions.
+const EVICTING_HEARD_FOR: Duration = Duration::from_secs(10);
 /// By how much Redis programs that work off a full quota may let the quota grow.
 const DRAIN_BYTES_MAX: u64 = 8 << 20;
 /// Half of that allowance is kept for programs that grow by at most this much, such as the claim of a job.
@@ -72,6 +76,10 @@ pub(super) struct Account {
     full_since: Option<Monotonic>,
     pub(super) refused: u64,
     evicted_keys: u64,
+    /// That number at the last tick that saw it grow, and the time of that tick.
+    last_eviction: (u64, Option<Monotonic>),
+    /// When another worker last reported that it evicts.
+    pub(super) eviction_heard_at: Option<Monotonic>,
     /// The shards whose shares the next report has, the change of their bytes, and the time of the last report.
     pub(super) unreported: Vec<ShardId>,
     pub(super) unreported_bytes: u64,
@@ -119,6 +127,14 @@ impl Account {
     pub(super) fn handle_tick(&mut self, now: Monotonic) {
         let is_full = self.quota.evicts() && self.used >= self.limit();
         self.full_since = is_full.then(|| self.full_since.unwrap_or(now));
+        if self.evicted_keys > self.last_eviction.0 {
+            self.last_eviction = (self.evicted_keys, Some(now));
+        }
+    }
+
+    /// Whether this worker has evicted keys recently.
+    pub(super) fn is_evicting(&self, now: Monotonic) -> bool {
+        self.last_eviction.1.is_some_and(|at| now.since(at) < EVICTING_FOR)
     }
 
     pub(super) fn handle_evicted(&mut self, keys: u64, bytes: u64) {
@@ -243,11 +259,14 @@ impl Account {
         ))
     }
 
-    fn blocked_by(&self, now: Monotonic) -> Option<Unevictable> {
+    fn stream_bytes(&self) -> u64 {
         // A leader of version 0.4.0 does not report its streams, but they are all that a shard without keys has.
         let of_shard = |it: &UsageFigures| if it.keys == 0 { it.bytes } else { it.stream_bytes };
-        let stream_bytes: u64 = self.shares.iter().map(|share| of_shard(&share.figures)).sum();
-        if self.quota.evicts() && stream_bytes > self.limit() - self.limit() / WRITE_SHARE {
+        self.shares.iter().map(|share| of_shard(&share.figures)).sum()
+    }
+
+    fn blocked_by(&self, now: Monotonic) -> Option<Unevictable> {
+        if self.quota.evicts() && self.stream_bytes() > self.limit() - self.limit() / WRITE_SHARE {
             return Some(Unevictable::Streams);
         }
         self.full_since.filter(|it| now.since(*it) >= BLOCKED_AFTER).map(|_| Unevictable::HeldKeys)
@@ -262,10 +281,13 @@ impl Account {
         QuotaStatus {
             quota: self.quota.clone(),
             used_bytes: self.used,
+            stream_bytes: self.stream_bytes(),
             keys: self.keys,
             is_counted: self.shares.iter().all(|share| share.figures.is_counted),
             is_stale: self.shares().any(|(shard, _)| is_silent(shard)),
             blocked_by: self.blocked_by(now),
+            is_evicting: self.is_evicting(now)
+                || self.eviction_heard_at.is_some_and(|at| now.since(at) < EVICTING_HEARD_FOR),
             refused: self.refused,
             evicted_keys: self.evicted_keys,
         }

@@ -112,6 +112,9 @@ impl Reports {
                 continue;
             };
             account.update(shard, usage.figures);
+            if usage.is_evicting {
+                account.eviction_heard_at = Some(now);
+            }
             if let Some(share) = account.share_mut(shard).filter(|_| !led.contains(&shard)) {
                 (share.offered_bytes, share.offered_at) = (usage.offered_bytes, now);
                 share.offered_age = Duration::from_micros(usage.offered_age_us);
@@ -128,6 +131,7 @@ fn add_if_due(now: Monotonic, account: &mut Account, report: &mut UsageReport) {
         return;
     }
     (account.reported_at, account.unreported_bytes) = (now, 0);
+    let is_evicting = account.is_evicting(now);
     while let Some(shard) = account.unreported.pop() {
         let (quota, Some(share)) = (account.id, account.share_mut(shard)) else { continue };
         share.is_unreported = false;
@@ -138,6 +142,7 @@ fn add_if_due(now: Monotonic, account: &mut Account, report: &mut UsageReport) {
             figures: share.figures,
             offered_bytes: share.offered_bytes,
             offered_age_us: u64::try_from(age.as_micros()).unwrap_or(u64::MAX),
+            is_evicting,
         });
     }
 }

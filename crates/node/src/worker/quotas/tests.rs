@@ -85,3 +85,16 @@ fn a_cache_is_blocked_if_it_stays_full_but_not_while_it_shrinks() {
     let mut quota = full(false);
     assert_eq!([0, 60].map(|it| blocked_by(&mut quota, it)), [None, None]);
 }
+
+#[test]
+fn a_cache_is_shown_as_evicting_for_a_minute_after_an_eviction() {
+    let mut cache = full(true);
+    let is_evicting = |account: &mut Account, seconds| {
+        let now = START + Duration::from_secs(seconds);
+        account.handle_tick(now);
+        account.status(now, |_| false).is_evicting
+    };
+    assert!(!is_evicting(&mut cache, 0));
+    cache.handle_evicted(1, 100);
+    assert_eq!([1, 60, 61].map(|it| is_evicting(&mut cache, it)), [true, true, false]);
+}

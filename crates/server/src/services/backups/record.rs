@@ -43,6 +43,7 @@ pub(crate) async fn change(
         }
         let mut next = present.clone();
         change(&mut next, clock(shell).await?.agreed_ms(now_ms()));
+        let next = next.stored_at(shell.map().settings().feature_level);
         if next == present {
             return Ok(next);
         }

@@ -16,7 +16,7 @@ use crate::services::handles::{Catalog, Members};
 use crate::services::quotas;
 
 /// Changes the schedule if an update is given, and returns the record of the backups. A schedule that no node can follow yet is stored, and the
-/// answer says so.
+/// record says so.
 pub(crate) async fn answer(
     shell: &(impl Catalog + Members),
     context: &Context,
@@ -26,16 +26,17 @@ pub(crate) async fn answer(
     {
         check_exclusions(shell, context, words).await?;
     }
+    let lacks_target = new.is_some() && !may_have_target(shell, context).await?;
     let set = |record: &mut BackupsView, now_ms| {
         if let Some(update) = &new {
             record.set_schedule(update.applied_to(record.schedule.as_ref()), now_ms);
+            record.lacks_target = lacks_target && record.active().is_some();
         }
     };
-    let record = record::change(shell, context.deadline, set).await?;
-    let record = record::clock(shell).await?.view(clock::now(), now_ms(), record);
-    let is_enabled = new.is_some() && record.active().is_some();
-    let lacks_target = is_enabled && !may_have_target(shell, context).await?;
-    Ok(BackupsView { lacks_target, ..record })
+    let mut record = record::change(shell, context.deadline, set).await?;
+    // Below feature level 8, only this answer has the member.
+    record.lacks_target |= lacks_target && record.active().is_some();
+    Ok(record::clock(shell).await?.view(clock::now(), now_ms(), record))
 }
 
 /// Refuses a word that is neither a prefix nor the name of a cache.

@@ -4,11 +4,11 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use ringfort_backup::schedule::{Change, LOOK_EVERY, Proof, Scheduler, Situation, Step};
-use ringfort_backup::{EncryptionKey, Expected, ReadTurn, find_loss, now_ms};
+use ringfort_backup::{EncryptionKey, ReadTurn, now_ms};
 use ringfort_listener::clock;
 use ringfort_node::Member;
 use ringfort_request::Refusal;
-use ringfort_status::backups::{BackupsView, ScheduledBackup};
+use ringfort_status::backups::BackupsView;
 use tokio::sync::watch;
 use tokio::time::Interval;
 
@@ -30,7 +30,7 @@ struct Runner<S> {
     looks: Interval,
     run: Option<Run>,
     /// The search for a loss among the files of the last backup.
-    check: Option<Thread<Option<String>>>,
+    check: Option<Thread<Proof>>,
     /// The files that the next check reads. A check that fails is repeated with the same files.
     turn: ReadTurn,
     /// The turn that follows if the running check passes.
@@ -82,25 +82,23 @@ impl<S: MirrorHandles + Members> Runner<S> {
     }
 
     async fn look(&mut self) -> Result<(), Refusal> {
-        if let Some(loss) = self.check.as_mut().and_then(Thread::result) {
-            if matches!(loss, Ok(None)) {
+        if let Some(proof) = self.check.as_mut().and_then(Thread::result) {
+            if matches!(proof, Ok(Proof::Whole)) {
                 self.turn = self.next_turn;
             }
-            self.scheduler.handle_checked(loss.into());
+            self.scheduler.handle_checked(proof.unwrap_or_else(Proof::Unknown));
             self.check = None;
         }
         let (_, record) = record::read(&*self.shell).await?;
         match self.decide(&record).await? {
             None => {}
             Some(Step::Stop) => self.stop().await,
-            Some(Step::Check(ScheduledBackup { backup, files, bytes, .. })) => {
+            Some(Step::Check(last)) => {
                 let (options, turn) = (self.options.clone(), self.turn);
-                self.next_turn = turn.next(files);
+                self.next_turn = turn.next(last.files);
                 let check = async move |_| {
                     let key = options.key_file.as_deref().map(EncryptionKey::read).transpose()?;
-                    let backup =
-                        Expected { name: &backup.name, count: files, bytes, key: key.as_ref() };
-                    find_loss(&open_target(&options)?, backup, turn).await
+                    ringfort_backup::check(&open_target(&options)?, &last, key.as_ref(), turn).await
                 };
                 self.check = Some(self.check_threads.spawn(check));
             }
@@ -156,7 +154,7 @@ fn log(change: &Change) {
             tracing::error!("the scheduled backup has failed: {why}");
         }
         Change::Progress { problem: Some(why), .. } => tracing::warn!("{why}"),
-        Change::Checked { proof: Proof::Lost(why) | Proof::Unknown(why), .. } => {
+        Change::Checked { proof: Proof::Lost(why, _) | Proof::Unknown(why), .. } => {
             tracing::warn!("the check of the last scheduled backup has failed: {why}");
         }
         _ => {}

@@ -8,6 +8,7 @@ use ringfort_listener::clock;
 use ringfort_node::Wait;
 use ringfort_request::quota::{Quota, Quotas, QuotasStatus};
 use ringfort_request::{Cause, Consistency, Context, EvictionRisk, List, QuotaChange, Refusal};
+use ringfort_status::quotas::Outside;
 use ringfort_status::text::human_size;
 use ringfort_types::Outcome;
 
@@ -26,7 +27,9 @@ pub(crate) async fn report(shell: &(impl Workers + Health)) -> Result<QuotasRepo
     if quotas.is_empty() {
         return Ok(QuotasReport::default());
     }
-    Ok(QuotasReport { quotas, warnings: shell.report().await?.quota_warnings })
+    let cluster = shell.report().await?;
+    let outside = Some(Outside::of(&quotas, &cluster));
+    Ok(QuotasReport { quotas, warnings: cluster.quota_warnings, outside })
 }
 
 /// Executes the request of an operator. Returns whether there was anything to do.

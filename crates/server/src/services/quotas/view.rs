@@ -1,8 +1,8 @@
 //! Gathers the usage of the quotas, and the warnings about them.
 
-use ringfort_api::NodeSpace;
 use ringfort_request::Refusal;
 use ringfort_request::quota::{QuotaStatus, QuotasStatus};
+use ringfort_status::quotas::NodeSpace;
 use ringfort_status::{ClusterReport, QuotaWarning};
 
 use crate::services::handles::{HasAccounts, Workers};

@@ -1,6 +1,7 @@
 //! What the doctor looks for. Each check is a pure function of the survey.
 
 mod availability;
+mod backups;
 mod cordons;
 mod load;
 mod locks;
@@ -32,6 +33,7 @@ pub fn all(survey: &Survey) -> Vec<Finding> {
     if let Some(cluster) = &survey.cluster {
         findings.extend(availability::shards(cluster));
         findings.extend(nodes::warnings(cluster, survey));
+        findings.extend(backups::findings(cluster));
         findings.extend(nodes::unreported(cluster));
         findings.extend(mirror::finding(cluster));
         findings.extend(availability::tasks(cluster));

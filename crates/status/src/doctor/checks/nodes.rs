@@ -5,7 +5,7 @@ use crate::{ClusterReport, NodeView, ProblemKind, ProblemView, Room, WarningKind
 
 use super::remedies::{RECOVER, can_give_up, has_other_holder, of_obstacle};
 use crate::doctor::finding::Severity::{Critical, Notice, Warning};
-use crate::doctor::finding::{Culprit, Finding};
+use crate::doctor::finding::{Culprit, Finding, Subject};
 use crate::doctor::survey::{Missing, Survey};
 use crate::failed_check::FailedCheck;
 use crate::health::{RESTORE_REMEDY, restore_warning, unfinished_restore};
@@ -348,19 +348,14 @@ fn other_warning(cluster: &ClusterReport, survey: &Survey, warning: &str) -> Opt
         && warning == restore_warning(prefix)
     {
         let finding = Finding::new(Warning, "restore", unfinished_restore(prefix));
-        return Some(Finding { about_backups: true, ..finding.remedy(RESTORE_REMEDY) });
+        return Some(finding.remedy(RESTORE_REMEDY).about(Subject::Backups));
     }
     let of_node = warning
         .split_once(": ")
         .filter(|(node, _)| cluster.nodes.iter().any(|known| known.id == *node));
     let Some((node, sentence)) = of_node else {
-        let own =
-            cluster.backups.as_ref().and_then(|record| Some(record.warnings(record.now_unix_ms?)));
-        let about_backups = own.iter().flatten().any(|own| own == warning);
-        return Some(Finding {
-            about_backups,
-            ..Finding::of_sentence(Warning, "warning", warning)
-        });
+        let is_of_backups = super::backups::problems(cluster).any(|it| it.to_string() == warning);
+        return (!is_of_backups).then(|| Finding::of_sentence(Warning, "warning", warning));
     };
     let is_known = |report: &DiagnosticsReport| {
         let mut own = report.resources.certificate_warnings.iter().chain(&report.trace_warning);

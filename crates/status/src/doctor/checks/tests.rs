@@ -6,6 +6,7 @@ use crate::{
 use serde_json::json;
 
 use super::*;
+use crate::doctor::Subject;
 use crate::doctor::{Culprit, Missing};
 
 const NODES: [&str; 3] = ["a", "b", "c"];
@@ -97,8 +98,10 @@ fn a_finding_is_about_backups_by_its_origin_and_not_by_its_words() {
     cluster.warnings.extend(record.warnings(1).into_iter().map(Warning::other));
     cluster.warnings.push(Warning::other("the zone backup is far away".into()));
     cluster.backups = Some(record);
-    let findings = all(&survey).into_iter().filter(|of| of.check == "warning");
-    assert_eq!(findings.map(|of| of.about_backups).collect::<Vec<_>>(), [true, false]);
+    let detail = "the quota \"backup\" is full: delete keys".into();
+    cluster.quota_warnings.push(crate::QuotaWarning::new("quota_full", detail));
+    let subjects = Vec::from_iter(all(&survey).iter().map(|of| of.subject));
+    assert_eq!(subjects, [Subject::Cluster, Subject::Backups, Subject::Quotas]);
 }
 
 #[test]

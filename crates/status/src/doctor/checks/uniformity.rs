@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::ClusterReport;
 use serde_json::Value;
 
-use crate::doctor::finding::Finding;
 use crate::doctor::finding::Severity::{Notice, Warning};
+use crate::doctor::finding::{Finding, Subject};
 use crate::doctor::survey::Survey;
 
 /// Settings with these beginnings describe one machine, or count only at formation, which has its own warnings.
@@ -77,7 +77,7 @@ pub(super) fn settings(survey: &Survey) -> Vec<Finding> {
             .remedy(
                 "use the same value everywhere, and restart the affected processes one at a time",
             );
-            Some(Finding { about_backups: key.starts_with("backup."), ..finding })
+            Some(if key.starts_with("backup.") { finding.about(Subject::Backups) } else { finding })
         })
         .collect()
 }

@@ -11,8 +11,8 @@ use ringfort_backup::schedule::{
     Change, LOOK_EVERY, LocalRun, Proof, RETRY_TIMEOUT, Scheduler, Situation, Step,
 };
 use ringfort_backup::{
-    Access, Activity, Backup, Continuous, EncryptionKey, Event, Expected, Fault, Host, MemoryStore,
-    ReadTurn, Retention, Target, continuously, create, find_loss,
+    Access, Activity, Backup, Continuous, EncryptionKey, Event, Fault, Host, MemoryStore, ReadTurn,
+    Retention, Target, check, continuously, create,
 };
 use ringfort_request::Refusal;
 use ringfort_status::backups::{BackupsView, Schedule};
@@ -115,10 +115,8 @@ impl Runner {
             Some(Step::Check(last)) => {
                 let (target, key) = (Target::in_memory(&self.store), self.key.clone());
                 self.check = Some(Box::pin(async move {
-                    let (name, count, bytes) = (&*last.backup.name, last.files, last.bytes);
-                    let backup = Expected { name, count, bytes, key: key.as_ref() };
-                    let loss = find_loss(&target, backup, ReadTurn::default()).await;
-                    loss.map_err(|error| error.to_string()).into()
+                    let proof = check(&target, &last, key.as_ref(), ReadTurn::default()).await;
+                    proof.unwrap_or_else(|error| Proof::Unknown(error.to_string()))
                 }));
             }
             Some(Step::Change(change)) => {

@@ -1,7 +1,7 @@
 // Numbers, sizes and times for people.
 
 const UNITS_MS = { d: 86_400_000, h: 3_600_000, m: 60_000, s: 1000, ms: 1 };
-const SIZES = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
+const SIZES = ["B", "KiB", "MiB", "GiB", "TiB"];
 
 const whole = new Intl.NumberFormat("en", { maximumFractionDigits: 0 });
 const rounded = new Intl.NumberFormat("en", { maximumSignificantDigits: 3 });
@@ -19,9 +19,11 @@ export function count(value: number, noun: string): string {
   return `${number(value)} ${noun}${value === 1 ? "" : "s"}`;
 }
 
+/** A size as the command line and the nodes' messages spell it: cut off after one decimal. */
 export function size(bytes: number): string {
-  const power = Math.min(Math.floor(Math.log2(Math.max(bytes, 1)) / 10), SIZES.length - 1);
-  return `${rounded.format(bytes / 1024 ** power)} ${SIZES[power]}`;
+  const power = SIZES.findLastIndex((_, at) => bytes >= 1024 ** at);
+  if (power < 1) return `${Math.floor(bytes)} B`;
+  return `${(Math.floor((bytes * 10) / 1024 ** power) / 10).toFixed(1)} ${SIZES[power]}`;
 }
 
 export function latency(micros: number): string {
@@ -56,7 +58,13 @@ export function parseDuration(text: string, field: string): number {
     return "";
   });
   if (rest.trim() !== "" || ms < 1) throw new Error(`${field} looks like 30s, 10m or 1h30m.`);
-  return Math.round(ms);
+  // A larger number would not be sent as an integer.
+  return Math.min(Math.round(ms), Number.MAX_SAFE_INTEGER);
+}
+
+export function parseCount(text: string, field: string): number {
+  if (!/^\d{1,9}$/.test(text.trim())) throw new Error(`${field} is a whole number, such as 7.`);
+  return Number(text);
 }
 
 export function ago(unixMs: number, nowMs: number = Date.now()): string {

@@ -24,7 +24,7 @@ test("each page of an empty cluster says what to do", async () => {
     "There are no Redis keys",
     "There are no quotas",
     "Open a request to see",
-    "There is no backup yet",
+    "There is no good backup yet",
     "Users and roles take effect",
   ];
   for (const [at, title] of PAGES.entries()) {

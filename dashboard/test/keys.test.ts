@@ -197,10 +197,10 @@ test("markup, control characters and 8 MiB are harmless", async () => {
       .setInputFiles({ name: "f", mimeType: "text/html", buffer });
   await upload(Buffer.concat([large, large]));
   await tab.click("Create");
-  await tab.sees("a value at most 8 MiB");
+  await tab.sees("a value at most 8.0 MiB");
   await upload(large);
   await tab.finish("Create");
-  await tab.sees("The first 64 KiB of 8 MiB are shown");
+  await tab.sees("The first 64.0 KiB of 8.0 MiB are shown");
   const [download] = await Promise.all([tab.page.waitForEvent("download"), tab.click("Download")]);
   assert(readFileSync(await download.path()).equals(large));
   assert.equal(await tab.page.locator("main img, main script, main b").count(), 0);

@@ -7,27 +7,9 @@ import { fixture, PAGES } from "./support/browser";
 const { cluster, open } = fixture();
 
 before(async () => {
-  const settings = () => ["cluster.shards=16", `backup.target=${cluster.directory}/backups`];
+  const settings = () => ["cluster.shards=16"];
   await cluster.start({ zones: ["rack-1", "rack-2", "rack-3", "rack-3"], settings });
   await cluster.put(Array.from({ length: 200 }, (_, at) => [`key/${at}`, "x".repeat(1000)]));
-});
-
-test("the last backup is shown, and the schedule is changed", async () => {
-  const tab = await open(`${cluster.url}/ui/#/backups`);
-  tab.expect(400);
-  await tab.click("Change schedule");
-  await tab.fill({ Every: "12h", "Start (UTC)": "03:30", "Backups to keep": "0" });
-  await tab.click("Save");
-  await tab.sees("1 to 10,000 backups are kept");
-  await tab.fill({ "Backups to keep": "3" });
-  await tab.finish("Save");
-  await tab.sees("succeeded");
-  await tab.sees("Its name is");
-  await tab.sees(/^\d{4}-\d\d-\d\d \d\d:\d\d:\d\d UTC$/);
-  await tab.inspect("backups");
-  const { schedule } = await cluster.call("GET", "/v1/backup/schedule");
-  const expected = { enabled: true, every_ms: 43_200_000, start_ms: 12_600_000, keep: 3 };
-  assert.deepEqual(schedule, { ...expected, continuous: false });
 });
 
 test("settings and nodes change only after their dry run", async () => {

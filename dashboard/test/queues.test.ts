@@ -126,7 +126,7 @@ test("binary values are shown as hex, and large values are read on request", asy
   await queue("large", {}, [binary, "x".repeat(1 << 20), "third", "fourth"]);
   const tab = await open(`${ui}?name=large`);
   await tab.sees("ff 00 fe");
-  await tab.sees("The first 64 KiB of 1 MiB are shown");
+  await tab.sees("The first 64.0 KiB of 1.0 MiB are shown");
   await cluster.call("POST", "/v1/streams/large/trim", { before: 4 });
   await tab.sees("The count has changed");
   await tab.click("Show contents of message 3");

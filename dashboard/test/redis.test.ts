@@ -96,7 +96,7 @@ test("a search takes a pattern of Redis, and shows sizes", async () => {
 
   assert.deepEqual(await search("[ac]?1899", "c:1899"), ["a:1899", "c:1899"]);
   assert.deepEqual(await search("a:", "No key matches"), []);
-  assert.deepEqual(await search("*\\*\\xff", "1 MiB"), ["z*\\xff"]);
+  assert.deepEqual(await search("*\\*\\xff", "1.0 MiB"), ["z*\\xff"]);
   assert.equal((await search("*:1[012]?0", "b:1190")).length, 50);
   await tab.click("Next");
   await tab.sees("c:1290");
@@ -127,7 +127,7 @@ test("quotas show their usage, and warn of limits that no node can hold", async 
   await tab.sees("95% full");
   await tab.misses("counting");
   const row = tab.page.getByRole("row", { name: "sessions" });
-  assert.match(await row.innerText(), /Redis database 12\s.*KiB\s+none\s+60\s+active/i);
+  assert.match(await row.innerText(), /KiB\s+active\s+-\s+-\s+60\s+Redis database 12/);
   assert.equal(await tab.page.getByRole("progressbar").count(), 2);
   await tab.sees("exceed the capacity");
   await tab.inspect("Quotas");

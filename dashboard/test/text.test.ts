@@ -60,7 +60,12 @@ test("durations and hex are read as people type them, or refused", () => {
   }
   assert.equal(parseHex("00 fF\n41"), "\0\xffA");
   assert.throws(() => parseHex("0"), /pairs/);
-  assert.deepEqual([size(0), size(8 << 20), span(3_599_900)], ["0 B", "8 MiB", "1h"]);
+  assert.equal(span(3_599_900), "1h");
+});
+
+test("sizes are spelled as on the command line", () => {
+  const sizes = ["0 B", "1023 B", "1.9 KiB", "8.0 MiB", "1024.0 TiB"];
+  assert.deepEqual([0, 1023, 2047, 8 << 20, 2 ** 50].map(size), sizes);
 });
 
 test("times are in UTC, whatever the time zone of the browser", () => {

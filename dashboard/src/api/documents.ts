@@ -79,17 +79,22 @@ export interface Schedule {
 
 export interface Backups {
   schedule: Schedule | null;
-  run: {
-    node: string;
-    began_unix_ms: number;
-    ended_unix_ms: number | null;
-    interrupted: boolean;
-    failures: number;
-    reason: string;
-  } | null;
-  last_good: { name: string; unix_ms: number; continuous?: boolean } | null;
-  /** The present time by the clock of the other times. */
-  now_unix_ms: number;
+}
+
+export interface BackupLine {
+  label: string;
+  text: string;
+  command: boolean;
+}
+
+/** What `ringfort backup schedule` says, apart from its warnings. */
+export interface BackupStatus {
+  summary: string;
+  age: string;
+  schedule: string;
+  backup: BackupLine[];
+  runs: BackupLine[];
+  by_hand: BackupLine[];
 }
 
 export interface Finding {
@@ -99,7 +104,7 @@ export interface Finding {
   summary: string;
   evidence: string;
   remedy: string;
-  about_backups?: boolean;
+  subject: "cluster" | "backups" | "quotas";
 }
 
 export interface Room {
@@ -156,7 +161,7 @@ export interface Overview {
     keys: (KeyName & { hash: string; shard: number; per_second: number })[];
   };
   requests?: Requests;
-  next_backup_unix_ms: number | null;
+  backups: BackupStatus;
   cluster: {
     replication_factor: number;
     nodes: Node[];
@@ -248,16 +253,15 @@ export interface GroupInfo {
 export interface Quota {
   name: string;
   prefix: string;
-  limit_bytes?: number | null;
-  when_full: "refuse" | "evict";
-  used_bytes: number;
-  keys: number;
-  estimated?: boolean;
-  state: "counting" | "active" | "paused" | "removing";
-  blocked_by?: "streams" | "held_keys" | null;
+  /** The row of `ringfort quota list`. */
+  shown: Record<"keys" | "used" | "limit" | "when_full" | "state", string> & {
+    troubled: boolean;
+    percent: number | null;
+  };
 }
 
 export interface Quotas {
   quotas: Quota[];
-  warnings?: string[];
+  outside: string | null;
+  warnings: string[];
 }

@@ -1,14 +1,15 @@
+// The node judges the backups. This page only lays out its words, and changes the schedule.
+
 import type { JSX } from "preact";
 import { useOverview } from "../api/cluster";
-import type { Backups, Overview, Schedule } from "../api/documents";
+import type { BackupLine, Backups, Schedule } from "../api/documents";
 import { call } from "../api/http";
-import { refuseStale } from "../api/stale";
 import { Action } from "../components/dialog";
 import { Findings } from "../components/findings";
 import { Check, Field, type Fields } from "../components/forms";
-import { Badge, Card, Facts, PageHead } from "../components/layout";
-import { Empty, Loaded } from "../components/states";
-import { ago, dateTime, exactSpan, parseDuration, span } from "../format";
+import { Card, PageHead } from "../components/layout";
+import { Loaded, Prose } from "../components/states";
+import { exactSpan, parseCount, parseDuration, sentence } from "../format";
 
 const DEFAULT: Schedule = {
   enabled: true,
@@ -18,9 +19,14 @@ const DEFAULT: Schedule = {
   continuous: false,
 };
 
-function timeOfDay(ms: number): string {
-  return new Date(ms).toISOString().slice(11, 16);
-}
+const LABELS = {
+  enabled: "Nodes make backups",
+  every_ms: "Every",
+  start_ms: "Start (UTC)",
+  keep: "Backups to keep",
+  continuous: "Also store the changes between backups",
+};
+const NAMES = Object.keys(LABELS) as (keyof typeof LABELS)[];
 
 export function BackupsPage(): JSX.Element {
   const polled = useOverview();
@@ -28,17 +34,24 @@ export function BackupsPage(): JSX.Element {
     <>
       <PageHead title="Backups" />
       <Loaded from={polled}>
-        {(overview) => {
-          const findings = overview.findings.filter((finding) => finding.about_backups);
+        {({ backups, cluster, findings }) => {
+          const own = findings.filter((finding) => finding.subject === "backups");
+          const change = <Change schedule={cluster.backups?.schedule} reload={polled.reload} />;
           return (
             <>
-              {findings.length > 0 && (
+              {own.length > 0 && (
                 <Card title="Problems">
-                  <Findings findings={findings} names={[]} />
+                  <Findings findings={own} names={[]} />
                 </Card>
               )}
-              <Latest backups={overview.cluster.backups} />
-              <ScheduleCard overview={overview} reload={polled.reload} />
+              <Card title="Last good backup">
+                <strong>{sentence(backups.summary)}</strong>
+                <Lines lines={[...backups.by_hand, ...backups.backup]} />
+              </Card>
+              <Card title="Schedule" actions={change}>
+                <strong>{sentence(backups.schedule)}</strong>
+                <Lines lines={backups.runs} />
+              </Card>
             </>
           );
         }}
@@ -47,118 +60,79 @@ export function BackupsPage(): JSX.Element {
   );
 }
 
-function Latest({ backups }: { backups?: Backups }): JSX.Element {
-  const good = backups?.last_good;
-  const age = good ? Math.max(0, backups.now_unix_ms - good.unix_ms) : 0;
-  // A continuous backup stores more restore points than it reports.
-  const isContinuous =
-    good?.continuous || (backups?.schedule?.enabled && backups.schedule.continuous);
+function Lines({ lines }: { lines: BackupLine[] }): JSX.Element {
   return (
-    <Card title="Last good backup">
-      {good ? (
-        <>
-          <Facts
-            big
-            of={{
-              Age: good.unix_ms ? (isContinuous ? "at most " : "") + span(age) : "unknown",
-              Time: good.unix_ms ? dateTime(good.unix_ms) : undefined,
-            }}
-          />
-          <p class="dim">
-            Its name is <code>{good.name}</code>. <code>ringfort backup verify</code> checks it, and{" "}
-            <code>ringfort backup restore</code> restores it.
-          </p>
-        </>
-      ) : (
-        <Empty title="There is no backup yet">
-          Set a schedule, or make one now: <code>ringfort backup create DIRECTORY</code>
-        </Empty>
-      )}
-    </Card>
+    <dl class="facts lines">
+      {lines.map(({ label, text, command }) => (
+        <div key={label + text}>
+          <dt>
+            <Prose text={label} />
+          </dt>
+          <dd>{command ? <code class="command">{text}</code> : text}</dd>
+        </div>
+      ))}
+    </dl>
   );
 }
 
-function runOf({ run, now_unix_ms }: Backups): JSX.Element | undefined {
-  if (!run) return undefined;
-  const [state, tone] =
-    run.ended_unix_ms === null
-      ? (["running", "plain"] as const)
-      : run.failures > 0 || run.interrupted
-        ? ([run.interrupted ? "interrupted" : "failed", "bad"] as const)
-        : (["succeeded", "good"] as const);
-  return (
-    <>
-      <Badge state={state} tone={tone} /> on {run.node}, {ago(run.began_unix_ms, now_unix_ms)}
-    </>
-  );
+/** A schedule as the fields of the form show it. */
+function fieldsOf(schedule: Schedule): Record<keyof typeof LABELS, string> {
+  return {
+    enabled: schedule.enabled ? "yes" : "no",
+    every_ms: exactSpan(schedule.every_ms),
+    start_ms: new Date(schedule.start_ms).toISOString().slice(11, 16),
+    keep: `${schedule.keep}`,
+    continuous: schedule.continuous ? "yes" : "no",
+  };
 }
 
-function ScheduleCard({ overview, reload }: { overview: Overview; reload(): void }): JSX.Element {
-  const { backups } = overview.cluster;
-  const schedule = backups?.schedule;
-  const shown = schedule ?? DEFAULT;
-  const due = overview.next_backup_unix_ms;
-  const now = backups?.now_unix_ms ?? Date.now();
+function differences(one: Schedule, other: Schedule): typeof NAMES {
+  return NAMES.filter((name) => fieldsOf(one)[name] !== fieldsOf(other)[name]);
+}
+
+function Change(props: { schedule?: Schedule | null; reload(): void }): JSX.Element {
+  const initial = props.schedule ?? DEFAULT;
+  const shown = fieldsOf(initial);
+  let seen = initial;
   const save = async ({ text, has }: Fields): Promise<void> => {
-    const body: Schedule = {
+    const typed: Schedule = {
       enabled: has("enabled"),
       every_ms: parseDuration(text("every"), "The time between backups"),
-      // The field has no seconds.
-      start_ms:
-        text("start") === timeOfDay(shown.start_ms)
-          ? shown.start_ms
-          : Date.parse(`1970-01-01T${text("start")}Z`),
-      keep: Number(text("keep")),
+      start_ms: Date.parse(`1970-01-01T${text("start")}Z`),
+      keep: parseCount(text("keep"), "The number of backups to keep"),
       continuous: has("continuous"),
     };
-    refuseStale(schedule, (await call<Backups>("v1/backup/schedule")).schedule);
-    await call("v1/backup/schedule", { method: "PATCH", body }).finally(reload);
+    const present = (await call<Backups>("v1/backup/schedule")).schedule ?? DEFAULT;
+    const news = differences(seen, present).map((it) => `${LABELS[it]}: ${fieldsOf(present)[it]}`);
+    seen = present;
+    if (news.length > 0) {
+      throw new Error(
+        `The schedule was changed meanwhile (${news.join("; ")}), so nothing was written. Save again to change only the fields that you have edited.`,
+      );
+    }
+    const body = Object.fromEntries(differences(initial, typed).map((it) => [it, typed[it]]));
+    await call("v1/backup/schedule", { method: "PATCH", body });
   };
-  const edit = (
-    <Action label="Change schedule" title="Schedule" class="quiet" submit="Save" onSubmit={save}>
-      <Check label="Nodes make backups" name="enabled" initial={shown.enabled} />
-      <Field label="Every" name="every" initial={exactSpan(shown.every_ms)} required />
+  return (
+    <Action
+      label="Change schedule"
+      title="Schedule"
+      class="quiet"
+      submit="Save"
+      onSubmit={(fields) => save(fields).finally(props.reload)}
+    >
+      <Check label={LABELS.enabled} name="enabled" initial={initial.enabled} />
+      <Field label={LABELS.every_ms} name="every" initial={shown.every_ms} required />
+      <Field label={LABELS.start_ms} name="start" type="time" initial={shown.start_ms} required />
       <Field
-        label="Start (UTC)"
-        name="start"
-        type="time"
-        initial={timeOfDay(shown.start_ms)}
-        required
-      />
-      <Field
-        label="Backups to keep"
+        label={LABELS.keep}
         name="keep"
         type="number"
         initial={shown.keep}
-        hint="Older backups are deleted after the next backup."
+        hint="This many complete backups stay, and so does every backup of as many recent intervals."
         required
       />
-      <Check
-        label="Also store the changes between backups"
-        name="continuous"
-        initial={shown.continuous}
-      />
+      <Check label={LABELS.continuous} name="continuous" initial={initial.continuous} />
     </Action>
-  );
-  return (
-    <Card title="Schedule" actions={edit}>
-      {backups && schedule?.enabled ? (
-        <Facts
-          of={{
-            Every: span(schedule.every_ms),
-            Start: `${timeOfDay(schedule.start_ms)} UTC`,
-            Kept: schedule.keep,
-            Continuous: schedule.continuous ? "yes" : "no",
-            Excluded: schedule.exclude?.join(", "),
-            Next: due === null ? undefined : due > now ? `in ${span(due - now)}` : "now",
-            "Latest run": runOf(backups),
-          }}
-        />
-      ) : (
-        <Empty title="The schedule is off">
-          Nodes make backups to the place in their setting <code>backup.target</code>.
-        </Empty>
-      )}
-    </Card>
   );
 }

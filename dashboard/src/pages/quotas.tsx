@@ -1,3 +1,5 @@
+// The node judges the quotas. This page only lays out its words.
+
 import type { JSX } from "preact";
 import type { Quota, Quotas } from "../api/documents";
 import { call } from "../api/http";
@@ -5,27 +7,25 @@ import { databaseOf } from "../api/redis";
 import { fromText } from "../bytes";
 import { Badge, type Column, Key, PageHead, Table } from "../components/layout";
 import { Empty, Loaded, Prose } from "../components/states";
-import { number, sentence, size } from "../format";
+import { sentence } from "../format";
 import { usePolled } from "../polling";
 
-/** From this share of its limit on, a quota that refuses writes is marked, as in the alert. */
-const ALMOST_FULL = 0.9;
-
+// A phone shows the first three columns without scrolling.
 const COLUMNS: Column<Quota>[] = [
-  { title: "Name", cell: ({ name }) => <bdi>{name}</bdi> },
-  { title: "Covers", cell: coverage },
+  { title: "Name", cell: ({ name }) => <bdi class="folded">{name}</bdi> },
   { title: "Usage", cell: usage },
   {
-    title: "Limit",
-    kind: "number",
-    cell: ({ limit_bytes }) => (typeof limit_bytes === "number" ? size(limit_bytes) : "none"),
+    title: "State",
+    cell: ({ shown }) => (
+      <span class="folded">
+        <Badge state={shown.state} tone={shown.troubled ? "warn" : undefined} />
+      </span>
+    ),
   },
-  { title: "Keys", kind: "number", cell: (quota) => marked(quota, number(quota.keys)) },
-  {
-    title: "When full",
-    cell: ({ limit_bytes, when_full }) => typeof limit_bytes === "number" && when_full,
-  },
-  { title: "State", cell: condition },
+  { title: "Limit", kind: "number", cell: ({ shown }) => shown.limit },
+  { title: "When full", cell: ({ shown }) => shown.when_full },
+  { title: "Keys", kind: "number", cell: ({ shown }) => shown.keys },
+  { title: "Covers", cell: (quota) => <span class="folded">{coverage(quota)}</span> },
 ];
 
 export function QuotasPage(): JSX.Element {
@@ -34,7 +34,7 @@ export function QuotasPage(): JSX.Element {
     <>
       <PageHead title="Quotas">Usage and limits count one copy of the data.</PageHead>
       <Loaded from={polled}>
-        {({ quotas, warnings = [] }) => (
+        {({ quotas, outside, warnings }) => (
           <>
             {warnings.map((warning) => (
               <div key={warning} class="notice warn">
@@ -52,6 +52,7 @@ export function QuotasPage(): JSX.Element {
               ) : (
                 <Table label="All quotas" rows={quotas} id={({ name }) => name} columns={COLUMNS} />
               )}
+              {outside && <p class="dim">{sentence(outside)}</p>}
             </div>
           </>
         )}
@@ -67,40 +68,11 @@ function coverage(quota: Quota): JSX.Element | string {
   return <Key bytes={prefix} />;
 }
 
-function condition({ state, blocked_by }: Quota): JSX.Element {
-  if (!blocked_by) return <Badge state={state} />;
-  return <Badge state={`full of ${blocked_by.replace("_", " ")}`} tone="warn" />;
-}
-
-function isExact({ state, estimated }: Quota): boolean {
-  return !estimated && state !== "counting";
-}
-
-function isUnknown(quota: Quota): boolean {
-  return !isExact(quota) && quota.used_bytes === 0;
-}
-
-/** A figure of a quota, which says so if it is not exact. */
-function marked(quota: Quota, figure: string): string {
-  if (isExact(quota)) return figure;
-  if (isUnknown(quota)) return "unknown";
-  return `${quota.state === "counting" ? "at least" : "about"} ${figure}`;
-}
-
-function usage(quota: Quota): JSX.Element | string {
-  const { name, used_bytes, limit_bytes, when_full, state } = quota;
-  const used = marked(quota, size(used_bytes));
-  // An empty bar would show an unknown usage as zero.
-  if (typeof limit_bytes !== "number" || isUnknown(quota)) return used;
-  const share = used_bytes >= limit_bytes ? 1 : used_bytes / limit_bytes;
-  const refuses = state === "paused" || (when_full === "refuse" && state !== "removing");
+function usage({ name, shown: { used, percent } }: Quota): JSX.Element {
   return (
     <>
-      {used}{" "}
-      {refuses && share > ALMOST_FULL && (
-        <Badge state={`${Math.floor(share * 100)}% full`} tone="warn" />
-      )}
-      <progress value={share} aria-label={`Usage of ${name}`} />
+      <span class="folded">{used}</span>
+      {percent !== null && <progress max={100} value={percent} aria-label={`Usage of ${name}`} />}
     </>
   );
 }

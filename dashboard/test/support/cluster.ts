@@ -1,17 +1,22 @@
 // Real processes on loopback: nodes, a router, and nginx.
 
-import { type ChildProcess, spawn } from "node:child_process";
+import { type ChildProcess, execFile, spawn } from "node:child_process";
 import { once } from "node:events";
 import { mkdtempSync, openSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { type AddressInfo, createServer } from "node:net";
 import { tmpdir } from "node:os";
+import { resolve } from "node:path";
 import { setTimeout } from "node:timers/promises";
 
 export const PASSWORD = "pä:ss wörd";
 const BINARY = process.env.RINGFORT_TEST_BINARY ?? "ringfort";
 
-export async function until(what: string, holds: () => Promise<unknown>): Promise<void> {
-  const end = Date.now() + 60_000;
+export async function until(
+  what: string,
+  holds: () => Promise<unknown>,
+  ms = 60_000,
+): Promise<void> {
+  const end = Date.now() + ms;
   let cause: unknown;
   while (Date.now() < end) {
     try {
@@ -45,6 +50,8 @@ export class Cluster {
   readonly directory = mkdtempSync(`${tmpdir()}/ringfort-dashboard-`);
   readonly urls: string[] = [];
   readonly processes = new Map<string, ChildProcess>();
+  /** The environment of the nodes, and of `shell`. */
+  readonly env: Record<string, string | undefined> = { PATH: process.env.PATH };
   readonly #commands = new Map<string, string[]>();
   #headers: Record<string, string> = { "Content-Type": "application/json" };
 
@@ -90,7 +97,7 @@ export class Cluster {
   /** Starts a process; without arguments, as before. */
   run(name: string, command = this.#commands.get(name) ?? [], program = BINARY): void {
     const log = openSync(`${this.directory}/${name}.log`, "a");
-    const env = { PATH: process.env.PATH };
+    const { env } = this;
     this.#commands.set(name, command);
     this.processes.set(name, spawn(program, command, { env, stdio: ["ignore", log, log] }));
   }
@@ -98,6 +105,26 @@ export class Cluster {
   async kill(name: string): Promise<void> {
     const child = this.processes.get(name);
     if (child?.kill("SIGKILL")) await once(child, "exit");
+  }
+
+  /** Starts a node again, with further settings. */
+  async restart(name: string, ...settings: string[]): Promise<void> {
+    await this.kill(name);
+    const more = settings.flatMap((setting) => ["--set", setting]);
+    this.run(name, [...(this.#commands.get(name) ?? []), ...more]);
+    for (const url of this.urls) await this.#ready(url);
+  }
+
+  /** Runs a line as an operator would paste it, and returns all that it prints. */
+  shell(line: string): Promise<string> {
+    const program = BINARY.includes("/") ? resolve(BINARY) : BINARY;
+    const script = `ringfort() { command "$0" "$@"; }; exec 2>&1; ${line}`;
+    const options = { cwd: this.directory, env: { ...this.env, RINGFORT_ENDPOINT: this.url } };
+    return new Promise((done, fail) => {
+      execFile("bash", ["-c", script, program], options, (error, text) =>
+        error ? fail(new Error(`${line}: ${text}`)) : done(text),
+      );
+    });
   }
 
   async stop(): Promise<void> {

@@ -76,7 +76,7 @@ function bytesOf({ mode, text, lineEnd }: Draft): Bytes {
 async function contentOf(file: File | undefined): Promise<Bytes> {
   if (!file) throw new Error("Choose a file.");
   if (file.size > VALUE_BYTES_MAX) {
-    throw new Error(`The file has ${size(file.size)}, and a value at most 8 MiB.`);
+    throw new Error(`The file has ${size(file.size)}, and a value at most 8.0 MiB.`);
   }
   return fromArray(new Uint8Array(await file.arrayBuffer()));
 }

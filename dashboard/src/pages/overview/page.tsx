@@ -7,7 +7,7 @@ import { Icon } from "../../components/icons";
 import { Card, Facts, PageHead, type Tone, toneOf } from "../../components/layout";
 import { Loaded, Prose } from "../../components/states";
 import { expectedCopies } from "../../copies";
-import { ago, count, number, sentence, size } from "../../format";
+import { count, number, sentence, size } from "../../format";
 import { usePolled } from "../../polling";
 import { may } from "../../rights";
 import { identity } from "../../session";
@@ -65,7 +65,6 @@ function mirrorFacts(mirror: Overview["cluster"]["mirror"]): Record<string, stri
 function State({ overview }: { overview: Overview }): JSX.Element {
   const { state, summary, findings, totals, cluster } = overview;
   const names = cluster.nodes.map((node) => node.id);
-  const backup = cluster.backups?.last_good;
   const verdict = findings.length === 0 ? " The doctor found no problems." : "";
   return (
     <>
@@ -81,7 +80,7 @@ function State({ overview }: { overview: Overview }): JSX.Element {
             Keys: total(overview, number(totals.keys)),
             Data: total(overview, size(totals.bytes)),
             Copies: copies(overview),
-            "Last backup": backup ? ago(backup.unix_ms, cluster.backups?.now_unix_ms) : "none",
+            "Last backup": overview.backups.age,
             ...mirrorFacts(cluster.mirror),
           }}
         />

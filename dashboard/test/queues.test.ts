@@ -90,7 +90,7 @@ test("each state has its list, and a delayed message is cancelled for one group"
   await cluster.call("POST", `${group}/ack`, { receipts });
   await tab.click("Discard message 2");
   await tab.click("Discard message");
-  await tab.sees("is no longer pending, so it was not discarded");
+  await tab.sees("was not discarded, because the message has finished or been discarded");
   await tab.finish("Back");
   await link(tab, "Backlog 1").click();
   assert.match(await message(tab, 3).innerText(), /is new/);
@@ -118,7 +118,118 @@ test("an outdated row does not discard a job that runs again", async () => {
   await cluster.call("POST", `${group}/retry`, { ids: [1] });
   await claim(group, 1);
   await tab.click("Discard message");
-  await tab.sees("is no longer dead, so it was not discarded");
+  await tab.sees("was not discarded, because the message is running");
+});
+
+test("a delayed job that has run and died is not cancelled, and keeps its error", async () => {
+  const group = await queue("died", { max_deliveries: 1 }, []);
+  const tab = await open(`${ui}?name=died&state=delayed`);
+  await tab.sees("No message is in this state");
+  // The browser is idle now, and lists the job within 2 s.
+  await cluster.call("POST", "/v1/streams/died?delay=8s", "job");
+  await tab.click("Cancel message 1");
+  const { items } = await cluster.call("POST", `${group}/claim?lease=1h&wait=30s`);
+  await cluster.call("POST", `${group}/release`, { receipts: [items[0].receipt], error: "550" });
+  await tab.click("Cancel message");
+  await tab.sees("Message 1 was not cancelled, because the message is dead");
+  assert.equal((await cluster.call("GET", `${group}/dead`)).items[0].error, "550");
+});
+
+test("no action reaches a later stream of the same name", async () => {
+  const create = async (): Promise<void> => {
+    await cluster.call("DELETE", "/v1/streams/again");
+    await deadQueue("again", 1);
+    await cluster.call("POST", "/v1/streams/again?delay=1h", "later");
+  };
+  await create();
+  const tab = await open(`${ui}?name=again`);
+  tab.expect(404, 410, 412);
+  for (const [list, button, confirm] of [
+    ["Delayed 1", "Cancel message 2", "Cancel message"],
+    ["Dead 1", "Retry message 1", "Retry message"],
+    ["Dead 1", "Discard all", "Discard all"],
+  ] as const) {
+    await link(tab, list).click();
+    await tab.click(button);
+    await create();
+    await tab.click(confirm);
+    await tab.sees("The stream was deleted, created again or restored since it was read");
+    await tab.page.reload();
+  }
+  const { groups } = await cluster.call("GET", "/v1/streams/again/info");
+  assert.deepEqual([groups[0].delayed, groups[0].dead], [1, 1]);
+});
+
+test("a list of several pages says that it has changed, and keeps its position", async () => {
+  const group = await queue("long", {}, []);
+  for (let id = 1; id <= 13; id++) await cluster.call("POST", "/v1/streams/long?delay=1h", `${id}`);
+  const tab = await open(`${ui}?name=long`);
+  await message(tab, 1).waitFor();
+  await cluster.call("POST", `${group}/discard`, { ids: [1] });
+  await tab.sees("The list has changed");
+  await tab.click("Refresh");
+  await message(tab, 1).waitFor({ state: "detached" });
+  await tab.misses("The list has changed");
+  await tab.click("Next");
+  await message(tab, 12).waitFor();
+  // A page that is opened without a state would now show the pending message.
+  await cluster.call("POST", "/v1/streams/long", "runs");
+  await claim(group, 1);
+  await tab.page.reload();
+  await message(tab, 12).waitFor();
+  assert.equal(await tab.page.getByRole("article").count(), 2);
+  await tab.click("Previous");
+  await message(tab, 2).waitFor();
+});
+
+test("the list of streams keeps its position", async () => {
+  for (let at = 10; at <= 30; at++) await cluster.call("POST", `/v1/streams/many-${at}`, "job");
+  const tab = await open(`${ui}?prefix=many-`);
+  await tab.click("Next");
+  await tab.sees("many-30");
+  await tab.page.reload();
+  await tab.sees("many-30");
+  await tab.fill({ Prefix: "many-1" });
+  await tab.click("List");
+  await tab.sees("many-10");
+});
+
+test("a job is found by its id, and its card follows its state in each group", async () => {
+  const group = await queue("found", { max_deliveries: 1 }, ["first"]);
+  await cluster.call("PUT", "/v1/streams/found/groups/archive", { start: "end" });
+  const ops = Array.from({ length: 1000 }, (_, at) => {
+    return { op: "append", key: "found", value: `job ${at}`, delay: "1h" };
+  });
+  for (let batch = 0; batch < 3; batch++) await cluster.call("POST", "/v1/batch", { ops });
+  const tab = await open(`${ui}?name=found`);
+  const find = async (id: string): Promise<void> => {
+    await tab.fill({ "Message id": id });
+    await tab.click("Find");
+  };
+  const inGroup = (name: string, text: string): Locator =>
+    tab.page.getByRole("article", { name: `Group ${name}` }).filter({ hasText: text });
+  await find("2501");
+  await tab.sees("job 499");
+  await inGroup("workers", "delayed").getByRole("button").click();
+  await tab.finish("Cancel message");
+  await inGroup("workers", "finished").waitFor();
+  await tab.page.reload();
+  await inGroup("archive", "delayed").waitFor();
+  await find("1");
+  await inGroup("archive", "skipped").waitFor();
+  const receipts = await claim(group, 1);
+  await inGroup("workers", "pending").waitFor();
+  await cluster.call("POST", `${group}/release`, { receipts, error: ERROR });
+  await inGroup("workers", "TypeError").waitFor();
+  await tab.inspect("a job in each group");
+  await cluster.call("POST", "/v1/streams/found/trim", { before: 2 });
+  await inGroup("workers", "removed").waitFor();
+  await tab.sees("The message has expired or was removed");
+  tab.expect(404);
+  await find("3002");
+  await tab.sees("The stream has no message with this id");
+  await find("one");
+  await tab.sees("is a whole number");
 });
 
 test("binary values are shown as hex, and large values are read on request", async () => {
@@ -128,7 +239,7 @@ test("binary values are shown as hex, and large values are read on request", asy
   await tab.sees("ff 00 fe");
   await tab.sees("The first 64.0 KiB of 1.0 MiB are shown");
   await cluster.call("POST", "/v1/streams/large/trim", { before: 4 });
-  await tab.sees("The count has changed");
+  await tab.sees("The list has changed");
   await tab.click("Show contents of message 3");
   await tab.sees("The message has expired or was removed");
   await tab.click("Show contents of message 4");
@@ -163,7 +274,7 @@ test("a user who may only read sees the counts, and is offered no action", async
   await tab.click("Sign in");
   await link(tab, "Dead 1").waitFor();
   await tab.sees("Your roles do not allow these lists");
-  assert.equal(await tab.page.getByRole("button", { name: /Retry|Discard/ }).count(), 0);
+  assert.equal(await tab.page.getByRole("button", { name: /Retry|Discard|Find/ }).count(), 0);
   await tab.page.goto(`${cluster.url}/ui/#/streams?name=held`);
   await tab.sees("lacks the permission read");
 });

@@ -1,7 +1,7 @@
 // The messages of a consumer group by their state, and what an operator can do with them.
 
 import { type Bytes, fromBase64 } from "../bytes";
-import { call } from "./http";
+import { ApiError, call, segment } from "./http";
 import { pathOf, read } from "./streams";
 
 export const STATES = ["backlog", "delayed", "pending", "waiting", "dead"] as const;
@@ -17,8 +17,13 @@ const IDS_MAX = 1000;
 export type State = (typeof STATES)[number];
 export type Step = "retry" | "discard";
 
-export interface Queue {
+/** A stream as it was read. The ids of another generation mean other messages. */
+export interface Stream {
   name: Bytes;
+  generation: number;
+}
+
+export interface Queue extends Stream {
   group: Bytes;
 }
 
@@ -37,55 +42,102 @@ export interface Job {
 interface Listing {
   items: Job[];
   next_cursor: string | null;
+  generation: number;
 }
 
 export interface JobPage extends Listing {
   /** By the browser's clock. */
   listedMs: number;
+  /** A later listing had other messages. */
+  isOutdated?: boolean;
 }
 
-function list(queue: Queue, state: State, limit: number, cursor: string | null): Promise<Listing> {
+/** A message with its state in each group. */
+export interface Found {
+  id: number;
+  generation: number;
+  stored: boolean;
+  groups: (Job & { name: string; state: string })[];
+  listedMs: number;
+}
+
+interface Result {
+  status: number;
+  detail?: string;
+}
+
+function list(queue: Queue, state: State, limit: number, cursor?: string | null): Promise<Listing> {
   const query = `limit=${limit}${cursor ? `&cursor=${encodeURIComponent(cursor)}` : ""}`;
   return call(`${pathOf(queue.name, queue.group)}/${state}?${query}`);
 }
 
-/** One page of the messages in a state, with as many values as `PAGE_BYTES` allows. */
-export async function jobs(queue: Queue, state: State, cursor: string | null): Promise<JobPage> {
-  let page: Listing = { items: [], next_cursor: cursor };
-  for (let pages = 0; pages < EMPTY_PAGES_MAX; pages++) {
-    page = await list(queue, state, PAGE_JOBS, page.next_cursor);
+async function listPage(queue: Queue, state: State, cursor?: string): Promise<JobPage> {
+  let page = await list(queue, state, PAGE_JOBS, cursor);
+  for (let pages = 1; pages < EMPTY_PAGES_MAX; pages++) {
     if (page.items.length > 0 || !page.next_cursor) break;
+    page = await list(queue, state, PAGE_JOBS, page.next_cursor);
   }
-  const listedMs = Date.now();
+  return { ...page, listedMs: Date.now() };
+}
+
+function signature({ generation, items }: Listing): string {
+  return `${generation} ${items.map(({ id }) => id)}`;
+}
+
+/**
+ * Returns a function that reads one page of a listing again and again, with as many values as `PAGE_BYTES` allows. If a page has got other
+ * messages, the function keeps the old page and marks it, so that no message moves away while the user reads it or aims at its buttons.
+ */
+export function pageReader(queue: Queue, state: State, cursor?: string): () => Promise<JobPage> {
+  let shown: JobPage | undefined;
+  return async () => {
+    const page = await listPage(queue, state, cursor);
+    if (shown?.items.length) {
+      if (signature(page) !== signature(shown)) return { ...shown, isOutdated: true };
+      for (const [at, job] of page.items.entries()) job.value = shown.items[at]?.value;
+    } else {
+      await addValues({ name: queue.name, generation: page.generation }, page.items);
+    }
+    shown = page;
+    return page;
+  };
+}
+
+async function addValues(stream: Stream, jobs: Job[]): Promise<void> {
   let bytes = 0;
-  for (const job of page.items) {
-    job.value = await readValue(queue.name, job.id);
+  for (const job of jobs) {
+    job.value = await readValue(stream, job.id);
     bytes += job.value?.length ?? 0;
     if (bytes >= PAGE_BYTES) break;
   }
-  return { ...page, listedMs };
 }
 
-export async function readValue(name: Bytes, id: number): Promise<Bytes | null> {
-  const [found] = await read(name, id - 1, 1);
+export async function readValue({ name, generation }: Stream, id: number): Promise<Bytes | null> {
+  const [found] = await read(name, id - 1, 1, generation);
   return found?.id === id ? fromBase64(found.value_b64) : null;
 }
 
-/** Whether a message is still in the state in which it was listed, as far as the two listings that are sorted by id can tell. */
-export async function isStill(queue: Queue, state: State, id: number): Promise<boolean> {
-  const listing = state === "dead" ? "dead" : "pending";
-  const { items } = await list(queue, listing, 1, String(id - 1));
-  return (items[0]?.id === id) === (listing === state);
+/** Null if the stream has not reached this id. */
+export async function find(name: Bytes, id: string): Promise<Found | null> {
+  try {
+    const found = await call<Found>(`${pathOf(name)}/messages/${segment(encodeURIComponent(id))}`);
+    return { ...found, listedMs: Date.now() };
+  } catch (error) {
+    if (error instanceof ApiError && error.problem.code === "key_not_found") return null;
+    throw error;
+  }
 }
 
-/** Returns how many of the messages were in a state that allows the step. */
-export async function settle(queue: Queue, step: Step, ids: number[]): Promise<number> {
+/** The server changes only the messages that are still in this state, and fails if the stream has another generation. */
+export async function settle(
+  queue: Queue,
+  step: Step,
+  state: State,
+  ids: number[],
+): Promise<Result[]> {
+  const body = { ids, if_state: state, if_generation: queue.generation };
   const path = `${pathOf(queue.name, queue.group)}/${step}`;
-  const { results } = await call<{ results: { status: number }[] }>(path, {
-    method: "POST",
-    body: { ids },
-  });
-  return results.filter(({ status }) => status === 200).length;
+  return (await call<{ results: Result[] }>(path, { method: "POST", body })).results;
 }
 
 /**
@@ -98,7 +150,8 @@ export async function settleAll(queue: Queue, step: Step): Promise<number> {
   do {
     const page: Listing = await list(queue, "dead", IDS_MAX, cursor);
     const ids = page.items.map(({ id }) => id);
-    if (ids.length > 0) count += await settle(queue, step, ids);
+    const results = ids.length > 0 ? await settle(queue, step, "dead", ids) : [];
+    count += results.filter(({ status }) => status === 200).length;
     cursor = page.next_cursor;
   } while (cursor);
   return count;

@@ -13,9 +13,14 @@ export function pathOf(name: Bytes, group?: Bytes): string {
   return group === undefined ? path : `${path}/groups/${segment(toPercent(group))}`;
 }
 
-/** A stream that was deleted or restored since the page has loaded may end before `after`, and then has no such messages. */
-export async function read(name: Bytes, after: number, limit: number): Promise<Message[]> {
-  const query = `after=${after}&limit=${limit}&encoding=base64`;
+/** A stream that no longer has this generation has none of the messages. */
+export async function read(
+  name: Bytes,
+  after: number,
+  limit: number,
+  generation: number,
+): Promise<Message[]> {
+  const query = `after=${after}&limit=${limit}&generation=${generation}&encoding=base64`;
   try {
     return (await call<{ items: Message[] }>(`${pathOf(name)}?${query}`)).items;
   } catch (error) {

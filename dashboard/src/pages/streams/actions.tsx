@@ -1,7 +1,7 @@
 // The buttons that retry, discard and cancel messages. Each button asks for a confirmation.
 
 import type { JSX } from "preact";
-import { isStill, type Queue, type State, type Step, settle, settleAll } from "../../api/queues";
+import { type Queue, type State, type Step, settle, settleAll } from "../../api/queues";
 import { Action } from "../../components/dialog";
 import { Key } from "../../components/layout";
 import { count } from "../../format";
@@ -26,10 +26,9 @@ export function JobActions(props: Props & { state: State; id: number }): JSX.Ele
   if (state === "backlog") return null;
   const action = (step: Step, label: string, done: string, effect: string): JSX.Element => {
     const change = async (): Promise<string> => {
-      // A discard would also end a delivery that has begun since the listing.
-      const isCurrent = await isStill(queue, state, id);
-      if (isCurrent && (await settle(queue, step, [id])) > 0) return `Message ${id} was ${done}.`;
-      throw new Error(`Message ${id} is no longer ${state}, so it was not ${done}.`);
+      const [result] = await settle(queue, step, state, [id]);
+      if (result?.status === 200) return `Message ${id} was ${done}.`;
+      throw new Error(`Message ${id} was not ${done}, because ${result?.detail}.`);
     };
     return (
       <Action
@@ -42,7 +41,7 @@ export function JobActions(props: Props & { state: State; id: number }): JSX.Ele
         onSubmit={() => report(props, change)}
       >
         <p>
-          The group <Key bytes={queue.group} /> {effect}
+          If the message is still {state}, the group <Key bytes={queue.group} /> {effect}
         </p>
       </Action>
     );

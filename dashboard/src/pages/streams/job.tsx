@@ -1,8 +1,8 @@
-// One message of a list: its times, its contents and its last error.
+// One message in one group: its times, its last error and its contents.
 
 import type { ComponentChildren, JSX } from "preact";
 import { useState } from "preact/hooks";
-import { type Job, readValue } from "../../api/queues";
+import { type Job, readValue, type Stream } from "../../api/queues";
 import { type Bytes, visibleValue } from "../../bytes";
 import { Facts } from "../../components/layout";
 import { Loaded } from "../../components/states";
@@ -18,20 +18,49 @@ function deadline(listedMs: number, leftMs: number | undefined): string | undefi
   return dateTime(unixMs) + (aheadMs > 0 ? `, in ${span(aheadMs)}` : "");
 }
 
-/** The children are the message's buttons. */
+/** The children follow the error. */
 export function JobView(props: {
-  name: Bytes;
+  label: string;
+  title?: ComponentChildren;
   job: Job;
   isDead: boolean;
   listedMs: number;
+  actions: ComponentChildren;
   children: ComponentChildren;
 }): JSX.Element {
-  const { name, job, listedMs } = props;
-  const [isAsked, setAsked] = useState(false);
+  const { label, job, listedMs } = props;
   const failedMs = job.failed_at ? Date.parse(job.failed_at) : undefined;
-  const unread = isAsked ? (
-    <ReadContents name={name} id={job.id} />
-  ) : (
+  return (
+    <article class="job stack tight" aria-label={label}>
+      <div class="head">
+        <h2>{props.title ?? label}</h2>
+        <Facts
+          of={{
+            Deliveries: job.deliveries > 0 ? number(job.deliveries) : undefined,
+            Failed: failedMs && `${dateTime(failedMs)}, ${ago(failedMs)}`,
+            Due: deadline(listedMs, job.delay_ms),
+            "Lease ends": deadline(listedMs, job.lease_ms),
+            Size: job.value ? size(job.value.length) : undefined,
+          }}
+        />
+        <div class="actions">{props.actions}</div>
+      </div>
+      {job.error ? (
+        <pre class="notice bad wraps">{visibleValue(job.error)}</pre>
+      ) : (
+        props.isDead && <p class="dim">No error was recorded.</p>
+      )}
+      {props.children}
+    </article>
+  );
+}
+
+/** A value that the list has not read is read on request. */
+export function ListedContents({ stream, job }: { stream: Stream; job: Job }): JSX.Element {
+  const [isAsked, setAsked] = useState(false);
+  if (job.value !== undefined) return <Contents value={job.value} />;
+  if (isAsked) return <ReadContents stream={stream} id={job.id} />;
+  return (
     <p>
       <button
         type="button"
@@ -42,37 +71,15 @@ export function JobView(props: {
       </button>
     </p>
   );
-  return (
-    <article class="job stack tight" aria-label={`Message ${job.id}`}>
-      <div class="head">
-        <h2>Message {job.id}</h2>
-        <Facts
-          of={{
-            Deliveries: job.deliveries > 0 ? number(job.deliveries) : undefined,
-            Failed: failedMs && `${dateTime(failedMs)}, ${ago(failedMs)}`,
-            Due: deadline(listedMs, job.delay_ms),
-            "Lease ends": deadline(listedMs, job.lease_ms),
-            Size: job.value ? size(job.value.length) : undefined,
-          }}
-        />
-        <div class="actions">{props.children}</div>
-      </div>
-      {job.error ? (
-        <pre class="notice bad wraps">{visibleValue(job.error)}</pre>
-      ) : (
-        props.isDead && <p class="dim">No error was recorded.</p>
-      )}
-      {job.value === undefined ? unread : <Contents value={job.value} />}
-    </article>
-  );
 }
 
-function ReadContents({ name, id }: { name: Bytes; id: number }): JSX.Element {
-  const polled = usePolled("value", () => readValue(name, id), Infinity);
+/** The value of a message never changes, so it is read once. */
+export function ReadContents({ stream, id }: { stream: Stream; id: number }): JSX.Element {
+  const polled = usePolled(`${stream.generation} ${id}`, () => readValue(stream, id), Infinity);
   return <Loaded from={polled}>{(value) => <Contents value={value} />}</Loaded>;
 }
 
-function Contents({ value }: { value: Bytes | null }): JSX.Element {
+export function Contents({ value }: { value: Bytes | null }): JSX.Element {
   if (value === null) return <p class="dim">The message has expired or was removed.</p>;
   return <Value value={value} />;
 }

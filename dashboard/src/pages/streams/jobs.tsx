@@ -1,17 +1,19 @@
-// The messages of a group in one state, page by page. A list with messages is read again only on request, so that no message moves away
-// while the user reads it or aims at its buttons.
+// The messages of a group in one state, page by page.
 
 import type { JSX } from "preact";
-import { useState } from "preact/hooks";
-import { type JobPage, jobs, type Queue, type State } from "../../api/queues";
+import { useMemo, useState } from "preact/hooks";
+import { pageReader, type Queue, type State } from "../../api/queues";
+import { fromText } from "../../bytes";
 import { Pager } from "../../components/pager";
 import { Empty, Loaded } from "../../components/states";
 import { clock } from "../../format";
 import { usePolled } from "../../polling";
 import { AllDeadActions, JobActions } from "./actions";
-import { JobView } from "./job";
+import { JobView, ListedContents } from "./job";
+import { moveTo, position } from "./position";
 
-const EMPTY_PAUSE_MS = 2000;
+const PAUSE_MS = 2000;
+const OUTDATED = "The list has changed. “Refresh” shows the present list.";
 const MEANINGS: Record<State, string> = {
   backlog: "These messages are ready, and have never been delivered.",
   delayed: "These messages will be delivered when their delay has passed.",
@@ -20,10 +22,6 @@ const MEANINGS: Record<State, string> = {
   dead: "All allowed deliveries of these messages have failed.",
 };
 
-function pauseAfter({ items, next_cursor }: JobPage): number {
-  return items.length === 0 && !next_cursor ? EMPTY_PAUSE_MS : Infinity;
-}
-
 export function Jobs(props: {
   queue: Queue;
   state: State;
@@ -31,21 +29,25 @@ export function Jobs(props: {
   onChange(): void;
 }): JSX.Element {
   const { queue, state, total } = props;
-  const [cursors, setCursors] = useState<string[]>([]);
   const [outcome, setOutcome] = useState<string>();
-  const cursor = cursors.at(-1) ?? null;
-  const polled = usePolled(cursor ?? "", () => jobs(queue, state, cursor), pauseAfter);
-  const listed = polled.data?.items.length ?? 0;
-  const isOutdated = !cursor && !polled.data?.next_cursor && listed > 0 && listed !== total;
+  const [round, setRound] = useState(0);
+  const cursors = position();
+  const cursor = cursors.at(-1);
+  const read = useMemo(() => pageReader(queue, state, cursor), [cursor, round]);
+  const polled = usePolled(cursor ?? "", read, PAUSE_MS);
+  // Without these parameters, a reload would choose the group and the state again.
+  const move = (to: string[]): void => moveTo(to, { group: queue.group, state: fromText(state) });
   const refresh = (text?: string): void => {
     setOutcome(text);
+    setRound((old) => old + 1);
     polled.reload();
     props.onChange();
   };
   const restart = (text?: string): void => {
-    setCursors([]);
+    if (cursor) move([]);
     refresh(text);
   };
+  const notice = [outcome, polled.data?.isOutdated && OUTDATED].filter(Boolean).join(" ");
   return (
     <>
       <div class="head">
@@ -62,17 +64,19 @@ export function Jobs(props: {
         </div>
       </div>
       <Loaded from={polled}>
-        {({ items, listedMs, next_cursor }) => {
+        {({ items, listedMs, next_cursor, generation }) => {
+          const listed = { ...queue, generation };
           if (items.length > 0) {
             return items.map((job) => (
               <JobView
                 key={job.id}
-                name={queue.name}
+                label={`Message ${job.id}`}
                 job={job}
                 isDead={state === "dead"}
                 listedMs={listedMs}
+                actions={<JobActions queue={listed} state={state} id={job.id} onEnd={refresh} />}
               >
-                <JobActions queue={queue} state={state} id={job.id} onEnd={refresh} />
+                <ListedContents stream={listed} job={job} />
               </JobView>
             ));
           }
@@ -81,13 +85,12 @@ export function Jobs(props: {
           return <Empty title={`No ${cursor ? "further " : ""}message is in this state`} />;
         }}
       </Loaded>
-      {isOutdated && <p class="dim">The count has changed. “Refresh” shows the present list.</p>}
-      {outcome && (
+      {notice && (
         <p class="notice outcome" role="status">
-          {outcome}
+          {notice}
         </p>
       )}
-      <Pager cursors={cursors} next={polled.data?.next_cursor} onChange={setCursors} />
+      <Pager cursors={cursors} next={polled.data?.next_cursor} onChange={move} />
     </>
   );
 }

@@ -1,5 +1,4 @@
 import type { ComponentChildren, JSX } from "preact";
-import { useState } from "preact/hooks";
 import type { GroupInfo, StreamInfo } from "../../api/documents";
 import { call } from "../../api/http";
 import { STATES, type State } from "../../api/queues";
@@ -13,9 +12,10 @@ import { Empty, Loaded } from "../../components/states";
 import { count, number, size, span } from "../../format";
 import { usePolled } from "../../polling";
 import { may } from "../../rights";
-import { navigate, route } from "../../route";
+import { route } from "../../route";
 import { countOf } from "./figures";
 import { LatestMessages } from "./latest";
+import { moveTo, position } from "./position";
 import { QueuePage, queueLink, stateTitle } from "./queue";
 
 const PAGE_STREAMS = 20;
@@ -35,7 +35,7 @@ export function StreamsPage(): JSX.Element {
   const { prefix = EMPTY, name } = route.value.parameters;
   if (name) return <QueuePage key={name} name={name} />;
   const list = async ({ text }: Fields): Promise<void> => {
-    navigate({ prefix: parseKey(text("prefix")) });
+    moveTo([], { prefix: parseKey(text("prefix")) });
   };
   const filter = (
     <div class="inline">
@@ -53,8 +53,8 @@ export function StreamsPage(): JSX.Element {
 }
 
 function Streams({ prefix }: { prefix: Bytes }): JSX.Element {
-  const [cursors, setCursors] = useState<string[]>([]);
-  const range = `prefix=${toPercent(prefix)}&cursor=${cursors.at(-1) ?? ""}`;
+  const cursors = position();
+  const range = `prefix=${toPercent(prefix)}&cursor=${encodeURIComponent(cursors.at(-1) ?? "")}`;
   const path = `v1/streams?${range}&limit=${PAGE_STREAMS}&encoding=base64`;
   const polled = usePolled(path, () => call<Listing>(path), 5000);
   const next = polled.data?.next_cursor;
@@ -77,7 +77,7 @@ function Streams({ prefix }: { prefix: Bytes }): JSX.Element {
           </>
         )}
       </Loaded>
-      <Pager cursors={cursors} next={next} onChange={setCursors} />
+      <Pager cursors={cursors} next={next} onChange={moveTo} />
     </>
   );
 }
@@ -86,7 +86,7 @@ function Stream(props: StreamProps): JSX.Element {
   const { name, info, reload } = props;
   const actions = (
     <>
-      <LatestMessages name={name} lastId={info.last_id} />
+      <LatestMessages name={name} />
       <Removal name={name} reload={reload}>
         This deletes {count(info.messages, "message")}, and all groups.
       </Removal>

@@ -15,6 +15,7 @@ import { may } from "../../rights";
 import { link, route } from "../../route";
 import { QueueCharts } from "./charts";
 import { countOf, type Sample, withSample } from "./figures";
+import { FindForm, FoundCard } from "./found";
 import { Jobs } from "./jobs";
 import { LatestMessages } from "./latest";
 
@@ -56,9 +57,12 @@ export function QueuePage({ name }: { name: Bytes }): JSX.Element {
     scrollTo(0, 0);
   }, []);
   const info = polled.data?.at(-1)?.info;
+  const { id } = route.value.parameters;
+  const mayFind = info && may("write", name);
   const actions = (
     <>
-      {info && <LatestMessages name={name} lastId={info.last_id} />}
+      {mayFind && <FindForm />}
+      {info && <LatestMessages name={name} />}
       <a href={link("streams")}>All streams</a>
     </>
   );
@@ -67,6 +71,7 @@ export function QueuePage({ name }: { name: Bytes }): JSX.Element {
       <PageHead title={<Key bytes={name} />} actions={actions}>
         {info && `${count(info.messages, "message")}, ${size(info.bytes)}`}
       </PageHead>
+      {mayFind && id && <FoundCard key={id} name={name} id={id} onChange={polled.reload} />}
       <Loaded from={polled}>
         {(samples) =>
           info ? (
@@ -136,11 +141,11 @@ function GroupFacts({ group }: { group: GroupInfo }): JSX.Element {
   );
 }
 
-function States({ name, group, reload }: Props & { group: GroupInfo }): JSX.Element {
+function States({ name, info, group, reload }: Props & { group: GroupInfo }): JSX.Element {
   // The last states need attention most.
   const [initial] = useState(() => STATES.findLast((one) => countOf(group, one)) ?? "dead");
   const state = STATES.find((one) => one === route.value.parameters.state) ?? initial;
-  const queue = { name, group: fromText(group.name) };
+  const queue = { name, generation: info.generation, group: fromText(group.name) };
   return (
     <section class="card">
       <nav class="tabs" aria-label="States">

@@ -9,13 +9,7 @@ const MARKUP = "<img/src=x/onerror=alert(1)>";
 const { cluster, open } = fixture();
 let ui = "";
 
-async function redis(database: number, ...commands: string[]): Promise<void> {
-  const headers = { "Content-Type": "application/vnd.ringfort.resp" };
-  const request = { method: "POST", headers, body: commands.join("\n") };
-  const answer = await fetch(`${cluster.url}/v1/redis?database=${database}`, request);
-  const replies = await answer.text();
-  assert(answer.ok && !replies.includes("\n-"), replies);
-}
+const redis = cluster.redis.bind(cluster);
 
 function numbered(count: number, command: (at: number) => string): string[] {
   return Array.from({ length: count }, (_, at) => command(1000 + at));

@@ -3,7 +3,7 @@
 import { type Bytes, fromBase64, toPercent } from "../bytes";
 import { ApiError, call, type Problem } from "./http";
 
-const PAGE_ENTRIES = 200;
+export const PAGE_ENTRIES = 200;
 
 export interface Item {
   key: Bytes;
@@ -66,21 +66,30 @@ export function internalPrefix(key: string): string | undefined {
   return /^\{redis(1?[1-9]?\d|10\d|2[0-4]\d|25[0-5])\}~/.exec(key)?.[0];
 }
 
-/** One page of a listing, without internal keys. A cursor is the part of the query that says where the page begins. */
+/**
+ * All entries from `start` on and before `next`, without internal keys. `next` is `null` at the end of the listing. A cursor of the API would
+ * not say where the range ends, and so whether the range has to contain a key that is written later.
+ */
 export async function list(
   prefix: Bytes,
   delimiter: Bytes,
-  cursor: string,
-  limit = PAGE_ENTRIES,
-): Promise<{ entries: Entry[]; cursor: string | null }> {
-  const range = `prefix=${toPercent(prefix)}&delimiter=${toPercent(delimiter)}${cursor}`;
-  const page = await call<Listing>(`v1/kv?${range}&limit=${limit}&keys_only=true&encoding=base64`);
-  const keys = page.items.map((item) => ({ path: fromBase64(item.key_b64), isFolder: false }));
-  const folders = page.prefixes_b64?.map((path) => ({ path: fromBase64(path), isFolder: true }));
-  const entries = [...keys, ...(folders ?? [])].sort((a, b) => (a.path < b.path ? -1 : 1));
-  const shown = entries.filter(({ path }) => !internalPrefix(path));
-  // A database may have millions of pages, so the listing continues after all of them.
-  const after = internalPrefix(entries.at(-1)?.path ?? "")?.replace("~", "\x7f");
-  const next = after ? `&start=${toPercent(after as Bytes)}` : `&cursor=${page.next_cursor}`;
-  return { entries: shown, cursor: page.next_cursor && next };
+  start: Bytes,
+  count = PAGE_ENTRIES,
+): Promise<{ entries: Entry[]; next: Bytes | null }> {
+  const entries: Entry[] = [];
+  const query = `prefix=${toPercent(prefix)}&delimiter=${toPercent(delimiter)}&limit=${count + 1}&keys_only=true&encoding=base64`;
+  let cursor: string | null = "";
+  // A page may be short or empty, and the last entry becomes `next`.
+  while (entries.length < 2 && cursor !== null) {
+    const page: Listing = await call(`v1/kv?${query}&start=${toPercent(start)}&cursor=${cursor}`);
+    const keys = page.items.map((item) => ({ path: fromBase64(item.key_b64), isFolder: false }));
+    const folders = page.prefixes_b64?.map((path) => ({ path: fromBase64(path), isFolder: true }));
+    const all = [...keys, ...(folders ?? [])].sort((a, b) => (a.path < b.path ? -1 : 1));
+    entries.push(...all.filter(({ path }) => !internalPrefix(path)));
+    cursor = page.next_cursor;
+    // A database may have millions of pages, so the listing continues after all of them.
+    const after = internalPrefix(all.at(-1)?.path ?? "")?.replace("~", "\x7f");
+    if (cursor && after) [start, cursor] = [after as Bytes, ""];
+  }
+  return { entries, next: cursor === null ? null : (entries.pop()?.path ?? null) };
 }

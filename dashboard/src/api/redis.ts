@@ -1,6 +1,6 @@
 // Redis databases: their keys, and the commands that read their contents.
 
-import { type Bytes, fromArray, fromText, slice, toArray } from "../bytes";
+import { type Bytes, EMPTY, fromArray, fromText, slice, toArray } from "../bytes";
 import { ApiError, send } from "./http";
 import { list } from "./keys";
 
@@ -20,8 +20,8 @@ export interface RedisKey {
   name: Bytes;
   /** As `TYPE` names it, or `damaged`. */
   type: string;
-  /** Negative: the key does not expire. */
-  ttlMs: number;
+  /** By the browser's clock. */
+  expiresAt?: number;
   /** As `MEMORY USAGE` estimates it. A damaged key may have no size. */
   bytes?: number;
 }
@@ -55,7 +55,7 @@ export function collectionOf(key: Bytes, value: Bytes): Record<string, Bytes> | 
 
 /** The databases in which the user may read something. */
 export async function databases(): Promise<number[]> {
-  const { entries } = await list(PREFIX, fromText("}"), "", 4 * DATABASES);
+  const { entries } = await list(PREFIX, fromText("}"), EMPTY, 3 * DATABASES);
   const numbers = entries.map(({ path }) => Number(/^\{redis(0|[1-9]\d*)\}$/.exec(path)?.[1]));
   return numbers.filter((number) => number < DATABASES).sort((a, b) => a - b);
 }
@@ -78,7 +78,7 @@ export async function keys(
   const end = performance.now() + SEARCH_MS;
   do {
     const scan = ["SCAN", cursor, "MATCH", pattern || "*", "COUNT", `${SCAN_KEYS}`];
-    const [[next, found]] = await read<[[Bytes, Bytes[]]]>(database, scan);
+    const [[next, found]] = succeeded<[[Bytes, Bytes[]]]>(await run(database, [scan]));
     for (const name of found) {
       if (after !== undefined && name <= after) continue;
       if (names.length === PAGE_KEYS) return page({ cursor, after });
@@ -104,25 +104,28 @@ export async function describe(database: number, names: Bytes[]): Promise<RedisK
     return {
       name,
       type: typeof type === "string" ? type : "damaged",
-      ttlMs: Number(ttl),
+      expiresAt: Number(ttl) >= 0 ? Date.now() + Number(ttl) : undefined,
       bytes: typeof bytes === "number" ? bytes : undefined,
     };
   });
   return described.filter(({ type }) => type !== "none");
 }
 
-export async function text(database: number, name: Bytes): Promise<Bytes> {
-  const [value] = await read<[Bytes | null]>(database, ["GET", name]);
-  return value ?? fromText("");
+/** The value of a string, or `null` if the key is no longer a string. */
+export async function text(database: number, key: RedisKey): Promise<Bytes | null> {
+  return (await readKey<[Bytes]>(database, key, ["GET", key.name]))?.[0] ?? null;
 }
 
-/** One page of a collection. The first page is `from` the empty string. Large elements make a page shorter. */
+/**
+ * One page of a collection. The first page is `from` the empty string. Large elements make a page shorter.
+ * It is `null` if the key no longer has its type.
+ */
 export async function elements(
   database: number,
   key: RedisKey,
   from: string,
   count = PAGE_ELEMENTS,
-): Promise<Elements> {
+): Promise<Elements | null> {
   try {
     return await readElements(database, key, from, count);
   } catch (error) {
@@ -133,53 +136,58 @@ export async function elements(
 
 async function readElements(
   database: number,
-  { name, type }: RedisKey,
+  key: RedisKey,
   from: string,
   count: number,
-): Promise<Elements> {
-  const ask = <T>(length: string, range: string, ...words: (string | number)[]) =>
-    read<[number, T]>(database, [length, name], [range, name, ...words.map(String)]);
+): Promise<Elements | null> {
+  const { name, type } = key;
+  const ask = async <T>(
+    size: string,
+    range: string,
+    words: (string | number)[],
+    page: (found: T, length: number) => Omit<Elements, "length">,
+  ): Promise<Elements | null> => {
+    const replies = await readKey<[number, T]>(
+      database,
+      key,
+      [size, name],
+      [range, name, ...words.map(String)],
+    );
+    return replies && { length: replies[0], ...page(replies[1], replies[0]) };
+  };
   if (type === "stream") {
-    const [length, found] = await ask<[Bytes, Bytes[]][]>(
+    return ask<[Bytes, Bytes[]][]>(
       "XLEN",
       "XRANGE",
-      from || "-",
-      "+",
-      "COUNT",
-      count + 1,
+      [from || "-", "+", "COUNT", count + 1],
+      (found) => ({
+        titles: ["Id", "Field", "Value"],
+        rows: found
+          .slice(0, count)
+          .flatMap(([id, all]) => grouped(all, 2).map((pair) => [id, ...pair])),
+        next: found[count]?.[0] ?? null,
+      }),
     );
-    const rows = found
-      .slice(0, count)
-      .flatMap(([id, all]) => grouped(all, 2).map((pair) => [id, ...pair]));
-    return { length, titles: ["Id", "Field", "Value"], rows, next: found[count]?.[0] ?? null };
   }
   if (type === "hash" || type === "set") {
     const [size, scan, ...titles]: [string, string, ...string[]] =
       type === "hash" ? ["HLEN", "HSCAN", "Field", "Value"] : ["SCARD", "SSCAN", "Member"];
-    const [length, [next, found]] = await ask<[Bytes, Bytes[]]>(
-      size,
-      scan,
-      from || 0,
-      "COUNT",
-      count,
-    );
-    return {
-      length,
+    return ask<[Bytes, Bytes[]]>(size, scan, [from || 0, "COUNT", count], ([next, found]) => ({
       titles,
       rows: grouped(found, titles.length),
       next: next === "0" ? null : next,
-    };
+    }));
   }
   const [first, end] = [Number(from), Number(from) + count];
-  const [length, found] = await (type === "list"
-    ? ask<Bytes[]>("LLEN", "LRANGE", first, end - 1)
-    : ask<Bytes[]>("ZCARD", "ZRANGE", first, end - 1, "WITHSCORES"));
   const titles = type === "list" ? ["Index", "Value"] : ["Rank", "Member", "Score"];
-  const rows = grouped(found, titles.length - 1).map((row, at) => [
-    fromText(`${first + at}`),
-    ...row,
-  ]);
-  return { length, titles, rows, next: end < length ? `${end}` : null };
+  const page = (found: Bytes[], length: number) => ({
+    titles,
+    rows: grouped(found, titles.length - 1).map((row, at) => [fromText(`${first + at}`), ...row]),
+    next: end < length ? `${end}` : null,
+  });
+  return type === "list"
+    ? ask("LLEN", "LRANGE", [first, end - 1], page)
+    : ask("ZCARD", "ZRANGE", [first, end - 1, "WITHSCORES"], page);
 }
 
 function grouped(all: Bytes[], width: number): Bytes[][] {
@@ -188,9 +196,18 @@ function grouped(all: Bytes[], width: number): Bytes[][] {
   );
 }
 
-/** As `run`, but the error of any command is thrown. */
-async function read<T>(database: number, ...commands: string[][]): Promise<T> {
-  const replies = await run(database, commands);
+/** Runs commands on a key. Returns `null` if the key is gone or has another type, because Redis answers for an absent key as for an empty one. */
+async function readKey<T>(
+  database: number,
+  { name, type }: RedisKey,
+  ...commands: string[][]
+): Promise<T | null> {
+  const [present, ...replies] = await run(database, [["TYPE", name], ...commands]);
+  return typeof present === "string" && present !== type ? null : succeeded<T>(replies);
+}
+
+/** Throws the error of any command. */
+function succeeded<T>(replies: Reply[]): T {
   for (const reply of replies) if (reply instanceof ApiError) throw reply;
   return replies as T;
 }

@@ -6,6 +6,8 @@ import { ApiError, send } from "./http";
 const PAUSE_MS = 1000;
 /** A server sends a line at least every 5 s. */
 const SILENCE_MS = 15_000;
+/** A watch that is further behind than this is not live. */
+const BEHIND_MS_MAX = 5000;
 
 export interface KeyChange {
   type: "put" | "delete" | "expire";
@@ -13,9 +15,13 @@ export interface KeyChange {
   version: number;
 }
 
+export type WatchState = "live" | "catching up" | "connecting";
+
 export interface Watcher {
+  /** Every later change will be reported, and no earlier one. This happens first, and after each loss of history. */
+  onStart(): void;
   onChanges(changes: KeyChange[]): void;
-  onState(state: "open" | "connecting" | "missed"): void;
+  onState(state: WatchState): void;
 }
 
 interface Line {
@@ -23,6 +29,7 @@ interface Line {
   key_b64?: string;
   version: number;
   token: string;
+  behind_ms?: number;
   code?: string;
 }
 
@@ -38,7 +45,7 @@ async function* lines(path: string, signal: AbortSignal): AsyncGenerator<Line[]>
       timer = setTimeout(() => silence.abort(), SILENCE_MS);
       const whole = (rest + part.value).split("\n");
       rest = whole.pop() ?? "";
-      yield whole.map((line) => JSON.parse(line));
+      if (whole.length > 0) yield whole.map((line) => JSON.parse(line));
     }
   } finally {
     clearTimeout(timer);
@@ -49,26 +56,25 @@ async function* lines(path: string, signal: AbortSignal): AsyncGenerator<Line[]>
 /** Ends with the signal, or with an error that does not pass. */
 export async function watch(prefix: Bytes, watcher: Watcher, signal: AbortSignal): Promise<void> {
   let from = "now";
-  const skip = (): void => {
-    from = "now";
-    watcher.onState("missed");
-  };
   while (!signal.aborted) {
     const path = `v1/watch?prefix=${toPercent(prefix)}&keys_only=true&encoding=base64&from=${from}`;
     try {
       for await (const received of lines(path, signal)) {
-        watcher.onState("open");
+        if (from === "now") watcher.onStart();
         watcher.onChanges(
           received.flatMap(({ type, key_b64, version }) =>
             key_b64 ? [{ type: type as KeyChange["type"], key: fromBase64(key_b64), version }] : [],
           ),
         );
-        from = received.at(-1)?.token ?? from;
-        if (received.at(-1)?.code === "history_gone") skip();
+        const behindMs = received.findLast(({ type }) => type === "progress")?.behind_ms;
+        if (behindMs !== undefined)
+          watcher.onState(behindMs > BEHIND_MS_MAX ? "catching up" : "live");
+        const last = received.at(-1);
+        from = last?.code === "history_gone" ? "now" : (last?.token ?? from);
       }
     } catch (error) {
       const status = error instanceof ApiError ? error.status : 0;
-      if (status === 410) skip();
+      if (status === 410) from = "now";
       else if (status >= 400 && status < 500 && status !== 429) throw error;
     }
     if (!signal.aborted) watcher.onState("connecting");

@@ -181,6 +181,14 @@ export class Cluster {
     return response.json();
   }
 
+  async redis(database: number, ...commands: string[]): Promise<void> {
+    const headers = { "Content-Type": "application/vnd.ringfort.resp" };
+    const request = { method: "POST", headers, body: commands.join("\n") };
+    const answer = await fetch(`${this.url}/v1/redis?database=${database}`, request);
+    const replies = await answer.text();
+    if (!answer.ok || replies.includes("\n-")) throw new Error(replies);
+  }
+
   async put(items: [string | Buffer, string | Buffer][]): Promise<void> {
     const base64 = (bytes: string | Buffer): string => Buffer.from(bytes).toString("base64");
     const ops = items.map(([key, value]) => ({

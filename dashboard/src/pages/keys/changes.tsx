@@ -4,7 +4,7 @@ import { effect, signal } from "@preact/signals";
 import type { JSX } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
 import { internalPrefix } from "../../api/keys";
-import { type KeyChange, watch } from "../../api/watch";
+import { type KeyChange, type Watcher, type WatchState, watch } from "../../api/watch";
 import type { Bytes } from "../../bytes";
 import { Badge, Card, Key, Table } from "../../components/layout";
 import { Empty, Failure } from "../../components/states";
@@ -15,9 +15,9 @@ import { navigate, route } from "../../route";
 const ROWS_MAX = 50;
 const DRAW_MS = 250;
 
-interface Props {
+interface Props extends Watcher {
   prefix: Bytes;
-  onChanges(changes: KeyChange[]): void;
+  state: WatchState;
 }
 
 type Seen = KeyChange & { time: number; number: number };
@@ -60,8 +60,8 @@ export function Changes(props: Props): JSX.Element {
 
 function Feed(props: Props): JSX.Element {
   const [seen, setSeen] = useState<Seen[]>([]);
-  const [state, setState] = useState("connecting");
-  const [hasMissed, setMissed] = useState(false);
+  const { state, onState } = props;
+  const [starts, setStarts] = useState(0);
   const [error, setError] = useState<Error>();
   const latest = useRef(props);
   latest.current = props;
@@ -72,14 +72,21 @@ function Feed(props: Props): JSX.Element {
       const changes = all.filter(({ key }) => !internalPrefix(key));
       const numbered = changes.map((change) => ({ ...change, time: Date.now(), number: ++total }));
       if (changes.length > 0) kept = [...numbered.reverse(), ...kept].slice(0, ROWS_MAX);
-      latest.current.onChanges(changes);
+      latest.current.onChanges(all);
     };
-    const onState = (next: string): void => (next === "missed" ? setMissed(true) : setState(next));
-    watch(props.prefix, { onChanges, onState }, stop.signal).catch(setError);
+    const onStart = (): void => {
+      setStarts((old) => old + 1);
+      latest.current.onStart();
+    };
+    watch(props.prefix, { onStart, onChanges, onState }, stop.signal).catch((failure: Error) => {
+      setError(failure);
+      onState("connecting");
+    });
     const timer = setInterval(() => setSeen(kept), DRAW_MS);
     return () => {
       stop.abort();
       clearInterval(timer);
+      onState("connecting");
     };
   }, []);
   const opener = ({ key }: Seen): JSX.Element => (
@@ -91,13 +98,10 @@ function Feed(props: Props): JSX.Element {
   return (
     <>
       <p class="actions start">
-        <Badge
-          state={state === "open" ? "live" : state}
-          tone={state === "open" ? "good" : "warn"}
-        />
+        <Badge state={state} tone={state === "live" ? "good" : "warn"} />
         <small>
           {count(seen[0]?.number ?? 0, "change")}
-          {hasMissed && "; others came too fast, and were skipped"}
+          {starts > 1 && "; others were missed, so the keys were read again"}
         </small>
       </p>
       {seen.length === 0 ? (

@@ -1,18 +1,28 @@
 // The open folders of the tree. Each is listed by itself, so its entries are complete however many keys lie below them.
+// Changes are applied to the listed entries. Only a delete inside a folder needs a further listing, which shows whether the folder remains.
 
 import { signal } from "@preact/signals";
-import { type Entry, list } from "../../api/keys";
-import { type Bytes, slice } from "../../bytes";
+import { type Entry, internalPrefix, list, PAGE_ENTRIES } from "../../api/keys";
+import { type Bytes, EMPTY, slice } from "../../bytes";
 
-/** Changes add no entry to a folder of this size. */
+/** Changes do not make a folder longer than this. A new entry then pushes the last one out to the next page. */
 const ENTRIES_MAX = 10_000;
 
 interface Folder {
   entries: Entry[];
-  /** `null`: it is complete. */
-  cursor: string | null;
-  isLoading?: boolean;
+  /** Where the next page begins. `null`: the folder is complete. */
+  next: Bytes | null;
+  /** When its first page was read. */
+  readMs?: number;
+  /** The entries that are folders, and may have lost their last key. */
+  doubtful: Set<Bytes>;
+  /** While a listing is on its way: the latest change of each entry, which that listing may lack. */
+  late?: Map<Bytes, [entry: Entry, exists: boolean]>;
   error?: Error;
+}
+
+function unlisted(): Folder {
+  return { entries: [], next: EMPTY, doubtful: new Set() };
 }
 
 export interface Row {
@@ -34,7 +44,7 @@ export class Folders {
   constructor(prefix: Bytes, delimiter: Bytes) {
     this.#prefix = prefix;
     this.#delimiter = delimiter;
-    this.#open.set(prefix, { entries: [], cursor: "" });
+    this.#open.set(prefix, unlisted());
   }
 
   rows(): Row[] {
@@ -46,7 +56,7 @@ export class Folders {
         rows.push({ kind: open ? "open" : isFolder ? "closed" : "key", path, name, depth });
         if (open) add(path, open, depth + 1);
       }
-      if (folder.cursor === null) return;
+      if (folder.next === null) return;
       rows.push({ kind: "rest", path: parent, name: parent, depth, error: folder.error });
     };
     const root = this.#open.get(this.#prefix);
@@ -54,31 +64,45 @@ export class Folders {
     return rows;
   }
 
+  /** When the oldest listing was read. */
+  readMs(): number | undefined {
+    const times = [...this.#open.values()].flatMap(({ readMs }) => readMs ?? []);
+    return times.length > 0 ? Math.min(...times) : undefined;
+  }
+
+  /** Why a listed entry could not be checked. */
+  error(): Error | undefined {
+    return [...this.#open.values()].find((it) => it.error && it.doubtful.size > 0)?.error;
+  }
+
   toggle(path: Bytes): void {
-    if (!this.#open.delete(path)) this.#open.set(path, { entries: [], cursor: "" });
+    if (this.#open.has(path)) this.#close(path);
+    else this.#open.set(path, unlisted());
     this.revision.value++;
   }
 
   /** Lists the next page of an open folder. */
-  async extend(path: Bytes): Promise<void> {
-    const folder = this.#open.get(path);
-    if (!folder || folder.cursor === null || folder.isLoading) return;
-    folder.isLoading = true;
-    try {
-      const page = await list(path, this.#delimiter, folder.cursor);
+  extend(path: Bytes): Promise<void> {
+    return this.#read(path, async (folder) => {
+      if (folder.next === null) return;
+      const readMs = Date.now();
+      const page = await list(path, this.#delimiter, folder.next);
       folder.entries.push(...page.entries);
-      folder.cursor = page.cursor;
-      folder.error = undefined;
-    } catch (error) {
-      folder.error = error as Error;
-    }
-    folder.isLoading = false;
-    this.revision.value++;
+      folder.next = page.next;
+      folder.readMs ??= readMs;
+    });
   }
 
-  /** Lists the open folders anew. */
+  /** Removes doubtful entries that no longer exist. It lists at most one page of each open folder. */
+  async check(): Promise<void> {
+    for (const [parent, { doubtful }] of [...this.#open]) {
+      if (doubtful.size > 0) await this.#read(parent, (folder) => this.#check(parent, folder));
+    }
+  }
+
+  /** Forgets the entries of the open folders. The tree then lists those that are in view. */
   refresh(): void {
-    for (const path of this.#open.keys()) this.#open.set(path, { entries: [], cursor: "" });
+    for (const path of this.#open.keys()) this.#open.set(path, unlisted());
     this.revision.value++;
   }
 
@@ -87,29 +111,54 @@ export class Folders {
     for (const [parent] of this.#steps(key)) if (!this.#open.has(parent)) this.toggle(parent);
   }
 
-  /** Notes that a key exists. */
-  insert(key: Bytes): void {
-    for (const [parent, entry] of this.#steps(key)) {
+  /** Notes that a key exists, or that it is gone. */
+  note(key: Bytes, exists: boolean): void {
+    for (const [parent, entry] of internalPrefix(key) ? [] : this.#steps(key)) {
       const folder = this.#open.get(parent);
-      if (!folder || folder.entries.length >= ENTRIES_MAX) return;
-      const at = folder.entries.findIndex(({ path }) => path >= entry.path);
-      // Behind the last entry of an incomplete folder, a later page has it.
-      if (at < 0 ? folder.cursor !== null : folder.entries[at]?.path === entry.path) continue;
-      folder.entries.splice(at < 0 ? folder.entries.length : at, 0, entry);
-      this.revision.value++;
+      if (folder?.late) folder.late.set(entry.path, [entry, exists]);
+      else if (folder && apply(folder, entry, exists)) this.revision.value++;
     }
   }
 
-  /** Notes that a key is gone, and with it the open folders that had nothing else. */
-  remove(key: Bytes): void {
-    for (const [parent, entry] of this.#steps(key).reverse()) {
-      const folder = this.#open.get(parent);
-      const at = folder?.entries.findIndex(({ path }) => path === entry.path) ?? -1;
-      if (!folder || at < 0) return;
-      folder.entries.splice(at, 1);
-      this.revision.value++;
-      if (folder.entries.length > 0 || folder.cursor !== null) return;
+  #close(path: Bytes): void {
+    for (const open of this.#open.keys()) if (open.startsWith(path)) this.#open.delete(open);
+  }
+
+  /** Runs one listing of a folder at a time. Changes wait for its answer, which would otherwise undo them. */
+  async #read(path: Bytes, read: (folder: Folder) => Promise<void>): Promise<void> {
+    const folder = this.#open.get(path);
+    if (!folder || folder.late) return;
+    folder.late = new Map();
+    try {
+      await read(folder);
+      folder.error = undefined;
+    } catch (error) {
+      folder.error = error as Error;
     }
+    for (const [entry, exists] of folder.late.values()) apply(folder, entry, exists);
+    folder.late = undefined;
+    this.revision.value++;
+  }
+
+  /** Lists a folder from its first doubtful entry on. */
+  async #check(parent: Bytes, folder: Folder): Promise<void> {
+    const isDoubtful = ({ path }: Entry): boolean => folder.doubtful.has(path);
+    const doubted = folder.entries.slice(
+      folder.entries.findIndex(isDoubtful),
+      folder.entries.findLastIndex(isDoubtful) + 1,
+    );
+    const count = Math.min(doubted.length, PAGE_ENTRIES);
+    const { entries: found, next } = await list(
+      parent,
+      this.#delimiter,
+      doubted[0]?.path ?? EMPTY,
+      count,
+    );
+    const gone = new Set([...folder.doubtful].filter((path) => next === null || path < next));
+    for (const path of gone) folder.doubtful.delete(path);
+    for (const { path } of found) gone.delete(path);
+    for (const path of gone) this.#close(path);
+    folder.entries = folder.entries.filter(({ path }) => !gone.has(path));
   }
 
   /** Each folder on the way to a key, with its entry on that way. */
@@ -124,4 +173,25 @@ export class Folders {
     }
     return steps;
   }
+}
+
+/** Applies the change of a key to the entry that leads to the key. Returns whether the entries have changed. */
+function apply(folder: Folder, entry: Entry, exists: boolean): boolean {
+  const { entries, doubtful } = folder;
+  const at = entries.findIndex(({ path }) => path >= entry.path);
+  if (entries[at]?.path === entry.path) {
+    if (exists) doubtful.delete(entry.path);
+    else if (entry.isFolder) doubtful.add(entry.path);
+    else entries.splice(at, 1);
+    return !exists && !entry.isFolder;
+  }
+  const isOnLaterPage = folder.next !== null && entry.path >= folder.next;
+  if (!exists || isOnLaterPage) return false;
+  entries.splice(at < 0 ? entries.length : at, 0, entry);
+  const last = entries.length > ENTRIES_MAX && entries.pop();
+  if (last) {
+    doubtful.delete(last.path);
+    folder.next = last.path;
+  }
+  return true;
 }

@@ -1,12 +1,12 @@
 import type { JSX } from "preact";
-import { useEffect, useReducer } from "preact/hooks";
 import { expire, type Item, internalPrefix, remove } from "../../api/keys";
 import { collectionOf } from "../../api/redis";
 import { Opens } from "../../components/dialog";
 import { Field, type Fields, Form } from "../../components/forms";
 import { Card, Facts, Key } from "../../components/layout";
+import { Countdown } from "../../components/time";
 import { Value } from "../../components/value";
-import { size, span } from "../../format";
+import { size } from "../../format";
 import { may } from "../../rights";
 import { link } from "../../route";
 import { Editor, explainConflict, ttlOf } from "./editor";
@@ -39,7 +39,7 @@ export function ItemCard({ item, reload }: Props): JSX.Element {
         of={{
           Version: item.version,
           Size: collection ? undefined : size(item.value.length),
-          Expires: item.expiresAt === undefined ? "never" : <Countdown until={item.expiresAt} />,
+          Expires: <Countdown until={item.expiresAt} onEnd={reload} />,
         }}
       />
       {collection ? (
@@ -52,15 +52,6 @@ export function ItemCard({ item, reload }: Props): JSX.Element {
       )}
     </Card>
   );
-}
-
-function Countdown({ until }: { until: number }): JSX.Element {
-  const [, tick] = useReducer((count: number, _: null) => count + 1, 0);
-  useEffect(() => {
-    const timer = setInterval(() => tick(null), 1000);
-    return () => clearInterval(timer);
-  }, []);
-  return <>{until > Date.now() ? `in ${span(until - Date.now())}` : "has expired"}</>;
 }
 
 /** Deletes a key or sets its time to live, if it is still at the version that was shown. */

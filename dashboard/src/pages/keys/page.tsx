@@ -1,51 +1,64 @@
 import type { JSX } from "preact";
 import { useEffect, useMemo, useRef, useState } from "preact/hooks";
 import { get } from "../../api/keys";
-import type { KeyChange } from "../../api/watch";
+import type { KeyChange, WatchState } from "../../api/watch";
 import { type Bytes, EMPTY, fromText, parseKey, showKey } from "../../bytes";
 import { Opens } from "../../components/dialog";
 import { Field, type Fields, Form } from "../../components/forms";
 import { Card, Key, PageHead } from "../../components/layout";
 import { Empty, Loaded } from "../../components/states";
-import { usePolled } from "../../polling";
+import { FOLLOWED_BYTES_MAX, repeat, usePolled } from "../../polling";
 import { may, prefixes } from "../../rights";
 import { navigate, route } from "../../route";
 import { Changes } from "./changes";
 import { Editor } from "./editor";
 import { Folders } from "./folders";
 import { ItemCard } from "./item";
-import { Tree } from "./tree";
+import { Listed, Tree } from "./tree";
 
-/** The open key follows live changes at most this often. */
+/** The open key and the folders follow live changes at most this often. */
 const FOLLOW_MS = 1000;
+
+/** Why the open key may be out of date. */
+interface Change {
+  /** Rises with each change. */
+  round: number;
+  /** The key has a new value, as opposed to none or an unknown one. */
+  isPut?: boolean;
+}
 
 export function KeysPage(): JSX.Element {
   const { prefix = EMPTY, delimiter = fromText("/"), key } = route.value.parameters;
   const folders = useMemo(() => new Folders(prefix, delimiter), [prefix, delimiter]);
-  const [round, setRound] = useState(0);
+  const [change, setChange] = useState<Change>({ round: 0 });
+  const [state, setState] = useState<WatchState>("connecting");
   const [written, setWritten] = useState<Bytes>();
-  const isDue = useRef(false);
   useEffect(() => {
     if (key) folders.reveal(key);
   }, [folders, key]);
+  useEffect(() => repeat(() => folders.check().then(() => FOLLOW_MS)), [folders]);
+  const outdate = (isPut?: boolean): void =>
+    setChange(({ round }) => ({ round: round + 1, isPut }));
+  const refresh = (): void => {
+    folders.refresh();
+    outdate();
+  };
   const follow = (changes: KeyChange[]): void => {
-    for (const change of changes) folders[change.type === "put" ? "insert" : "remove"](change.key);
-    if (isDue.current || !changes.some((change) => change.key === key)) return;
-    isDue.current = true;
-    setTimeout(() => {
-      isDue.current = false;
-      setRound((old) => old + 1);
-    }, FOLLOW_MS);
+    for (const { key, type } of changes) folders.note(key, type === "put");
+    const own = changes.findLast((one) => one.key === key);
+    if (own) outdate(own.type === "put");
   };
   const list = async ({ text }: Fields): Promise<void> => {
-    navigate({ prefix: parseKey(text("prefix")), delimiter: parseKey(text("delimiter")) });
-    folders.refresh();
-    setRound((old) => old + 1);
+    const listed = parseKey(text("prefix"));
+    // A watch of the new prefix would not follow a key outside it.
+    const kept = key?.startsWith(listed) ? key : undefined;
+    navigate({ prefix: listed, delimiter: parseKey(text("delimiter")), key: kept });
+    refresh();
   };
   const saved = (created: Bytes): void => {
     setWritten(may("read", created) ? undefined : created);
     if (may("read", created)) navigate({ key: created });
-    setRound((old) => old + 1);
+    if (created === key) outdate();
   };
   const create = may("write") && (
     <Opens label="New key" title="New key" class="primary">
@@ -74,6 +87,7 @@ export function KeysPage(): JSX.Element {
               <Field label="Prefix" name="prefix" initial={showKey(prefix)} />
               <Field label="Delimiter" name="delimiter" initial={showKey(delimiter)} />
             </Form>
+            <Listed folders={folders} isWatched={state === "live"} />
             <Tree
               key={folders}
               folders={folders}
@@ -83,8 +97,24 @@ export function KeysPage(): JSX.Element {
             />
           </section>
           <div class="stack">
-            {key ? <OpenKey key={key} name={key} folders={folders} round={round} /> : <NoKey />}
-            <Changes prefix={prefix} onChanges={follow} />
+            {key ? (
+              <OpenKey
+                key={key}
+                name={key}
+                folders={folders}
+                change={change}
+                isWatched={state === "live" && key.startsWith(prefix)}
+              />
+            ) : (
+              <NoKey />
+            )}
+            <Changes
+              prefix={prefix}
+              state={state}
+              onState={setState}
+              onStart={refresh}
+              onChanges={follow}
+            />
           </div>
         </div>
       ) : (
@@ -102,27 +132,41 @@ function NoKey(): JSX.Element {
   );
 }
 
-function OpenKey(props: { name: Bytes; folders: Folders; round: number }): JSX.Element {
-  const { name, folders, round } = props;
-  const item = usePolled(name, () => get(name), Infinity);
-  const opened = useRef(round);
+function OpenKey(props: {
+  name: Bytes;
+  folders: Folders;
+  change: Change;
+  isWatched: boolean;
+}): JSX.Element {
+  const { name, folders, change } = props;
+  const item = usePolled(
+    name,
+    async () => ({ round: change.round, found: await get(name) }),
+    Infinity,
+  );
+  const { data } = item;
   const holder = useRef<HTMLDivElement>(null);
-  const isLoaded = item.data !== undefined;
+  const isLoaded = data !== undefined;
+  const isBehind = isLoaded && data.round !== change.round;
+  const isLarge = (data?.found?.value.length ?? 0) > FOLLOWED_BYTES_MAX;
+  const isDue = isBehind && !(isLarge && change.isPut);
+  // The next read waits for this one, so that a busy key cannot keep a slow read from being shown.
   useEffect(() => {
-    if (round !== opened.current) item.reload();
-  }, [round]);
+    const timer = isDue ? setTimeout(item.reload, FOLLOW_MS) : undefined;
+    return () => clearTimeout(timer);
+  }, [isDue, data]);
   useEffect(() => {
-    if (isLoaded) folders[item.data ? "insert" : "remove"](name);
+    if (isLoaded && !isBehind) folders.note(name, data.found !== null);
     // The button that had the focus is gone with the key.
-    if (item.data === null && document.activeElement === document.body)
+    if (data?.found === null && document.activeElement === document.body)
       document.querySelector<HTMLElement>(".tree")?.focus();
-  }, [item.data]);
+  }, [data]);
   // On a phone, it is above the tree.
   useEffect(() => holder.current?.scrollIntoView({ block: "nearest" }), [isLoaded]);
   return (
     <div ref={holder} class="stack open-key">
-      <Loaded from={item}>
-        {(found) =>
+      <Loaded from={item} isWatched={props.isWatched && !isBehind}>
+        {({ found }) =>
           found ? (
             <ItemCard item={found} reload={item.reload} />
           ) : (

@@ -6,6 +6,7 @@ import type { Bytes } from "../../bytes";
 import { Icon } from "../../components/icons";
 import { Key } from "../../components/layout";
 import { Failure } from "../../components/states";
+import { ReadAt } from "../../components/time";
 import type { Folders, Row } from "./folders";
 
 const ROW_PIXELS = 32;
@@ -17,6 +18,26 @@ interface Props {
   selected?: Bytes;
   onSelect(key: Bytes): void;
   empty: JSX.Element;
+}
+
+/** Says how current the tree is. */
+export function Listed({
+  folders,
+  isWatched,
+}: {
+  folders: Folders;
+  isWatched: boolean;
+}): JSX.Element {
+  const [readMs, error] = useMemo(
+    () => [folders.readMs(), folders.error()] as const,
+    [folders, folders.revision.value],
+  );
+  return (
+    <>
+      {error && <Failure error={error} note="A folder that is shown may be gone." />}
+      <ReadAt readMs={readMs} isWatched={isWatched && !error} reload={() => folders.refresh()} />
+    </>
+  );
 }
 
 export function Tree({ folders, selected, onSelect, empty }: Props): JSX.Element {

@@ -1,16 +1,17 @@
 // The Redis databases, and the keys of one of them.
 
 import type { JSX } from "preact";
-import { useState } from "preact/hooks";
+import { useEffect, useState } from "preact/hooks";
 import { databases, keys, type Position, type RedisKey } from "../../api/redis";
 import { type Bytes, EMPTY, fromText, parseKey, showKey } from "../../bytes";
 import { Field, type Fields, Form } from "../../components/forms";
 import { Badge, Choice, Key, PageHead, Table } from "../../components/layout";
 import { Pager } from "../../components/pager";
-import { Empty, Loaded } from "../../components/states";
+import { Empty, Failure, Loaded } from "../../components/states";
+import { Countdown } from "../../components/time";
 import { usePolled } from "../../polling";
 import { navigate, route } from "../../route";
-import { expiry, OpenKey, storedSize } from "./contents";
+import { OpenKey, type Reading, readingOf, storedSize } from "./contents";
 
 export function RedisPage(): JSX.Element {
   const found = usePolled("databases", databases, 10_000);
@@ -52,8 +53,12 @@ export function RedisPage(): JSX.Element {
 function Database({ database }: { database: number }): JSX.Element {
   const { pattern = EMPTY, key } = route.value.parameters;
   const [round, setRound] = useState(0);
+  const [readings, setReadings] = useState(new Map<Bytes, Reading>());
+  const learn = (reading: Reading): void =>
+    setReadings((old) => new Map(old).set(reading.name, reading));
   const list = async ({ text }: Fields): Promise<void> => {
-    navigate({ pattern: parseKey(text("pattern")) });
+    navigate({ database: fromText(`${database}`), pattern: parseKey(text("pattern")) });
+    setReadings(new Map());
     setRound(round + 1);
   };
   return (
@@ -67,7 +72,13 @@ function Database({ database }: { database: number }): JSX.Element {
             initial={showKey(pattern)}
           />
         </Form>
-        <Keys key={`${round} ${pattern}`} database={database} pattern={pattern} />
+        <Keys
+          key={`${round} ${pattern}`}
+          database={database}
+          pattern={pattern}
+          readings={readings}
+          onRead={learn}
+        />
       </section>
       <div class="stack">
         {key === undefined ? (
@@ -75,17 +86,33 @@ function Database({ database }: { database: number }): JSX.Element {
             <Empty title="No key is open">Choose a key to see its contents.</Empty>
           </div>
         ) : (
-          <OpenKey key={`${round} ${key}`} database={database} name={key} />
+          <OpenKey key={`${round} ${key}`} database={database} name={key} onRead={learn} />
         )}
       </div>
     </div>
   );
 }
 
-function Keys({ database, pattern }: { database: number; pattern: Bytes }): JSX.Element {
+/** A search may examine the whole database, so it runs only on request. Later `readings` of single keys correct its rows. */
+function Keys(props: {
+  database: number;
+  pattern: Bytes;
+  readings: Map<Bytes, Reading>;
+  onRead(reading: Reading): void;
+}): JSX.Element {
+  const { database, pattern, readings, onRead } = props;
   const [cursors, setCursors] = useState<Position[]>([]);
   const cursor = cursors.at(-1);
   const page = usePolled(`${cursors.length}`, () => keys(database, pattern, cursor), Infinity);
+  const [error, setError] = useState<Error>();
+  useEffect(() => setError(undefined), [page.data]);
+  const rows = (page.data?.keys ?? []).flatMap((listed) => {
+    const later = readings.get(listed.name);
+    return later && later.readMs >= (page.readMs ?? 0) ? (later.found ?? []) : listed;
+  });
+  const expiry = ({ name, expiresAt }: RedisKey): JSX.Element => (
+    <Countdown until={expiresAt} onEnd={() => readingOf(database, name).then(onRead, setError)} />
+  );
   const opener = ({ name }: RedisKey): JSX.Element => (
     <button
       type="button"
@@ -97,14 +124,15 @@ function Keys({ database, pattern }: { database: number; pattern: Bytes }): JSX.
   );
   return (
     <>
+      {error && !page.error && <Failure error={error} retry={page.reload} />}
       <Loaded from={page}>
         {(found) =>
-          found.keys.length === 0 ? (
+          rows.length === 0 ? (
             <NoKeys isFirst={cursor?.after === undefined} isLast={found.next === null} />
           ) : (
             <Table
               label="Redis keys"
-              rows={found.keys}
+              rows={rows}
               id={({ name }) => name}
               columns={[
                 { title: "Key", cell: opener },

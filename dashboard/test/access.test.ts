@@ -65,7 +65,21 @@ test("root signs in, sees each page, and manages users and roles", async () => {
   await tab.inspect("Users and roles");
   await cluster.call("PUT", "/v1/auth/roles/old", { grants: [] });
   await cluster.call("PUT", "/v1/auth/users/old", { roles: ["old"] });
+  await cluster.call("PUT", "/v1/auth/users/eve", { password: PASSWORD });
+  await cluster.call("PUT", "/v1/auth/users/eve", {
+    password: "a new password",
+    keep_old_ms: 600_000,
+  });
   await tab.page.reload();
+  await tab.click("Delete user eve");
+  await cluster.call("PUT", "/v1/auth/users/eve", { roles: ["app"] });
+  await tab.click("Delete");
+  await tab.sees("has been changed since you opened it");
+  await cluster.call("PUT", "/v1/auth/users/eve", { roles: [] });
+  // The use of an old password shows in the API, and is no change of the user.
+  const authorization = `Basic ${Buffer.from(`eve:${PASSWORD}`).toString("base64")}`;
+  assert((await fetch(`${cluster.url}/v1/auth/whoami`, { headers: { authorization } })).ok);
+  await tab.finish("Delete");
   for (const kind of ["user", "role"]) {
     await tab.click(`Delete ${kind} old`);
     await tab.finish("Delete");

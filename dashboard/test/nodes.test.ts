@@ -53,6 +53,18 @@ test("a drain that gives up the tolerance of a zone's loss has to be accepted", 
   await cluster.call("PATCH", "/v1/cluster/nodes/d", { zone: "rack-4" });
 });
 
+test("a change is not made if its dry run no longer holds", async () => {
+  const tab = await open(`${cluster.url}/ui/#/nodes`);
+  await tab.click("Cordon d");
+  await tab.sees("This is a dry run");
+  await cluster.call("POST", "/v1/cluster/nodes/d/cordon");
+  await tab.click("Confirm");
+  await tab.sees("The cluster has changed since the dry run");
+  await tab.dialog.getByText(/already/).waitFor();
+  await tab.finish("Confirm");
+  await cluster.call("DELETE", "/v1/cluster/nodes/d/cordon");
+});
+
 test("a node is drained with its progress shown, and removed", async () => {
   const tab = await open(`${cluster.url}/ui/#/nodes`);
   tab.expect(409);
@@ -124,6 +136,7 @@ test("without a majority each page loads, also through a router", async () => {
     if (title === "Keys") await tab.inspect("unavailable Keys");
   }
   await tab.go("Slow requests");
+  await tab.sees("the nodes that do not answer: b, c");
   await tab.click("Failed");
   await tab.sees(/^50[34]$/);
   await tab.go("Nodes");

@@ -28,7 +28,7 @@ const MEANINGS: Record<string, string | undefined> = {
 };
 
 /** Those of all nodes, and of the router that has served the page. */
-async function read(): Promise<Requests & { pause: number }> {
+async function read(): Promise<Requests & { silent: string[]; pause: number }> {
   const [overview, own] = await Promise.all([
     call<Overview>("v1/cluster/overview?requests=true"),
     call<{ role: string; requests: Requests }>("v1/diagnostics"),
@@ -39,6 +39,7 @@ async function read(): Promise<Requests & { pause: number }> {
   return {
     slowest: slowest.sort((a, b) => b.duration_us - a.duration_us).slice(0, SHOWN_MAX),
     failed: failed.sort((a, b) => b.began_unix_us - a.began_unix_us).slice(0, SHOWN_MAX),
+    silent: overview.cluster.nodes.map(({ id }) => id).filter((id) => !overview.resources[id]),
     pause: pauseFor(overview) * 2,
   };
 }
@@ -52,16 +53,23 @@ export function RequestsPage(): JSX.Element {
         From the last ten minutes. Open a request to see where its time went.
       </PageHead>
       <Loaded from={usePolled("requests", read, (data) => data.pause)}>
-        {({ slowest, failed }) => {
+        {({ slowest, failed, silent }) => {
           const requests = kind === "Slowest" ? slowest : failed;
           const none = kind === "Slowest" ? "There were no requests" : "No request has failed";
           return (
-            <div class="card flush">
-              {requests.length === 0 && <Empty title={none} />}
-              {requests.map((request) => (
-                <Request key={`${request.node} ${request.request_id}`} request={request} />
-              ))}
-            </div>
+            <>
+              {silent.length > 0 && (
+                <p class="notice warn">
+                  This list lacks the requests of the nodes that do not answer: {silent.join(", ")}.
+                </p>
+              )}
+              <div class="card flush">
+                {requests.length === 0 && <Empty title={none} />}
+                {requests.map((request) => (
+                  <Request key={`${request.node} ${request.request_id}`} request={request} />
+                ))}
+              </div>
+            </>
           );
         }}
       </Loaded>

@@ -1,7 +1,7 @@
 // What users and roles share: their changes.
 
 import type { JSX } from "preact";
-import type { Receipt } from "../../api/documents";
+import type { Receipt, Role, User } from "../../api/documents";
 import { call, segment } from "../../api/http";
 import { refuseStale } from "../../api/stale";
 import { visible } from "../../bytes";
@@ -15,20 +15,20 @@ export interface Edit {
   name: string;
   body?: object;
   /** What the user saw of it. */
-  seen?: object;
+  seen?: User | Role;
 }
 
 export type Save = (edit: Edit) => Promise<void>;
 
+/** What the page shows. The API has more about a user, such as the idle time of an old password, which changes each second. */
+function shown(of?: User | Role): unknown {
+  return of && ("grants" in of ? of.grants : [of.roles, of.has_password]);
+}
+
 export async function change({ kind, name, body, seen }: Edit): Promise<Receipt> {
   const path = `v1/auth/${kind}s/${segment(encodeURIComponent(name))}`;
-  if (body) {
-    const all = await call<Record<string, { name: string }[]>>(`v1/auth/${kind}s`);
-    refuseStale(
-      seen,
-      all[`${kind}s`]?.find((one) => one.name === name),
-    );
-  }
+  const all = await call<Record<string, (User | Role)[]>>(`v1/auth/${kind}s`);
+  refuseStale(shown(seen), shown(all[`${kind}s`]?.find((one) => one.name === name)));
   return call(path, { method: body ? "PUT" : "DELETE", body });
 }
 
@@ -36,8 +36,9 @@ export function Name({ name }: { name: string }): JSX.Element {
   return <bdi class="name">{visible(name)}</bdi>;
 }
 
-export function Removal(props: { kind: Kind; name: string; save: Save }): JSX.Element {
-  const { kind, name, save } = props;
+export function Removal(props: { kind: Kind; seen: User | Role; save: Save }): JSX.Element {
+  const { kind, seen, save } = props;
+  const { name } = seen;
   return (
     <Action
       label="Delete"
@@ -46,7 +47,7 @@ export function Removal(props: { kind: Kind; name: string; save: Save }): JSX.El
       class="quiet"
       submit="Delete"
       isDangerous
-      onSubmit={() => save({ kind, name })}
+      onSubmit={() => save({ kind, name, seen })}
     >
       <p>
         This deletes <Name name={name} />

@@ -4,7 +4,7 @@ import type { Receipt, Role, User } from "../../api/documents";
 import { call } from "../../api/http";
 import { PageHead } from "../../components/layout";
 import { Loaded } from "../../components/states";
-import { span } from "../../format";
+import { clock, span } from "../../format";
 import { usePolled } from "../../polling";
 import { identity } from "../../session";
 import { change, type Save } from "./change";
@@ -21,9 +21,10 @@ async function read(): Promise<{ users: User[]; roles: Role[] }> {
 
 export function AccessPage(): JSX.Element {
   const polled = usePolled("accounts", read, 10_000);
-  const [receipt, setReceipt] = useState<Receipt>();
+  const [receipt, setReceipt] = useState<Receipt & { time: string }>();
   const save: Save = async (edit) => {
-    setReceipt(await change(edit).finally(polled.reload));
+    const answer = await change(edit).finally(polled.reload);
+    setReceipt({ ...answer, time: clock(Date.now()) });
   };
   const isOff = identity()?.kind === "none";
   return (
@@ -39,13 +40,14 @@ export function AccessPage(): JSX.Element {
       )}
       {receipt && receipt.unreachable.length > 0 && (
         <p class="notice warn" role="status">
-          The change has not reached {receipt.unreachable.join(", ")}. It may take up to{" "}
-          {span(receipt.unreachable_within_ms)} to hold there.
+          At {receipt.time} UTC, the change had not reached {receipt.unreachable.join(", ")}. It may
+          take up to {span(receipt.unreachable_within_ms)} to hold there.
         </p>
       )}
       {receipt?.mirror_lacking && (
         <p class="notice warn" role="status">
-          The mirror at {receipt.mirror_lacking.join(", ")} has not confirmed this change.
+          At {receipt.time} UTC, the mirror at {receipt.mirror_lacking.join(", ")} had not confirmed
+          the change.
         </p>
       )}
       <Loaded from={polled}>

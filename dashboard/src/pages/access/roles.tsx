@@ -19,7 +19,7 @@ export function Roles(props: Props): JSX.Element {
     role.name !== "root" && (
       <>
         <RoleEditor {...props} role={role} />
-        <Removal kind="role" name={role.name} save={props.save} />
+        <Removal kind="role" seen={role} save={props.save} />
       </>
     );
   return (

@@ -17,7 +17,7 @@ export function Users(props: Props): JSX.Element {
   const actions = (user: User): JSX.Element => (
     <>
       <UserEditor {...props} user={user} />
-      {user.name !== "root" && <Removal kind="user" name={user.name} save={props.save} />}
+      {user.name !== "root" && <Removal kind="user" seen={user} save={props.save} />}
     </>
   );
   return (

@@ -1,4 +1,4 @@
-// A change of the cluster. It can be confirmed only after its dry run has been shown.
+// A change of the cluster. It can be confirmed only after its dry run has been shown, and only while a new dry run says the same.
 
 import type { ComponentChildren, JSX } from "preact";
 import { useState } from "preact/hooks";
@@ -70,12 +70,22 @@ async function plan(path: string, request: Options): Promise<Plan> {
   }
 }
 
+/** What the dialog says about a plan. */
+function shown(of?: Plan): string {
+  return JSON.stringify([of?.detail, of?.under_replicated.length, of?.isRisky]);
+}
+
 function Review(props: { change: Props; body?: object; back(): void; close(): void }): JSX.Element {
   const { method, path, subject, isDangerous, onDone } = props.change;
   const request = { method, body: props.body };
   const dryRun = usePolled(path, () => plan(path, request), Infinity);
   const confirm = async ({ has }: Fields): Promise<void> => {
     if (dryRun.data?.isRisky && !has("risk")) throw new Error("Accept the risk first, or cancel.");
+    if (shown(await plan(path, request).finally(dryRun.reload)) !== shown(dryRun.data)) {
+      throw new Error(
+        "The cluster has changed since the dry run, so nothing was done. Check the new dry run, and confirm again.",
+      );
+    }
     await call(has("risk") ? `${path}?${ACCEPT_RISK}` : path, request);
     onDone();
     props.close();

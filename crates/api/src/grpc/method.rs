@@ -16,7 +16,7 @@ const PUBLIC_BYTES_MAX: usize = 1024;
 const FOR_CLUSTER: Permission = Permission::Verb(Verb::Cluster);
 
 /// Every gRPC method that a client listener serves.
-pub const METHODS: [MethodInfo; 50] = [
+pub const METHODS: [MethodInfo; 53] = [
     row("/ringfort.v1.KV/Get", Keys, Method::Get),
     row("/ringfort.v1.KV/Put", Keys, Method::Put),
     row("/ringfort.v1.KV/Delete", Keys, Method::Delete),

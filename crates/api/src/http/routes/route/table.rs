@@ -305,7 +305,7 @@ const fn post(path: &'static str, permission: Permission) -> RouteInfo {
 }
 
 /// Every route of the API.
-pub const ROUTES: [&RouteInfo; 66] = [
+pub const ROUTES: [&RouteInfo; 67] = [
     &KEY,
     &INCREMENT,
     &EXPIRE,

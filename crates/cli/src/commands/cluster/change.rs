@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use ringfort_client::status::ChangeDocument;
 use ringfort_client::{Client, Error};
+use ringfort_status::ClusterReport;
 use ringfort_types::request::{ChangeOptions, ChangeOutcome, ClusterChange, SettingsUpdate};
 use ringfort_types::{Code, NodeId};
 use serde_json::json;
@@ -162,7 +163,9 @@ async fn send_removal(
             result => return result,
         };
         // Without a report, the refusal is the best answer.
-        let Ok((cluster, _)) = client.report().await else { return Err(error) };
+        let Ok::<(ClusterReport, _), _>((cluster, _)) = client.report().await else {
+            return Err(error);
+        };
         let node = cluster.nodes.iter().find(|node| node.id == id.as_str());
         let silence = node.and_then(|node| node.heard_ms).map(Duration::from_millis);
         // The report has aged on its way, so a node that has been silent throughout may seem to have been heard a little later.

@@ -109,6 +109,8 @@ test("a lost node degrades the cluster, and the doctor has the remedy", async ()
   await tab.go("Nodes");
   await tab.page.getByRole("article", { name: "c" }).getByText("down", { exact: true }).waitFor();
   await tab.sees(/^Down for \d[\w ]*: .*add a node\. .*--replace c/);
+  await tab.sees(/Round trips: rack-2 [^,]*$/);
+  await tab.misses(/Round trips: .*rack-3/);
   await tab.inspect("degraded Nodes");
   await tab.page.getByRole("link", { name: "c", exact: true }).click();
   await tab.page.getByRole("heading", { name: "Node c", level: 1 }).waitFor();
@@ -129,6 +131,7 @@ test("without a majority each page loads, also through a router", async () => {
   tab.expect(503, 504, "net::ERR_");
   await tab.sees("The cluster is unavailable");
   await tab.sees(/Nodes b and c are down/);
+  await tab.sees(/^200 when last known$/);
   await tab.inspect("unavailable Overview");
   for (const title of PAGES) {
     await tab.go(title);

@@ -21,13 +21,17 @@ pub(super) fn add_to(report: &mut ClusterReport, map: &ClusterMap, trips: &Round
     }
     let up = map.members().zip(&report.nodes).filter(|(_, node)| !node.state.is_lost());
     let up: BTreeMap<_, _> = up.map(|(member, _)| (member.number, &member.info.zone)).collect();
+    // The last probes of a zone that no longer answers say nothing about the present.
+    let answers = |zone: &Zone| up.values().any(|of| *of == zone);
+    let mut current = trips.clone();
+    current.retain(|(first, second), _| answers(first) && answers(second));
     let view = |zone: &Zone| {
         let stopped = map.shards().iter().filter(|shard| loss_stops(shard, &up, zone)).count();
         ZoneView {
             zone: zone.0.to_string(),
             loss_stops_shards: u32::try_from(stopped).unwrap_or(u32::MAX),
             loss_stops_catalog: loss_stops(map.catalog(), &up, zone),
-            round_trips_us: round_trips_of(trips, zone),
+            round_trips_us: round_trips_of(&current, zone),
         }
     };
     report.zones = zones.into_iter().map(view).collect();

@@ -157,7 +157,6 @@ export class Folders {
     const gone = new Set([...folder.doubtful].filter((path) => next === null || path < next));
     for (const path of gone) folder.doubtful.delete(path);
     for (const { path } of found) gone.delete(path);
-    for (const path of gone) this.#close(path);
     folder.entries = folder.entries.filter(({ path }) => !gone.has(path));
   }
 

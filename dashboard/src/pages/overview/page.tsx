@@ -49,8 +49,10 @@ function copies({ cluster, totals }: Overview): string {
 }
 
 /** A sum over the shards, which lacks those whose size the node does not know. */
-function total({ totals }: Overview, sum: string): string {
+function total({ state, totals }: Overview, sum: string): string {
   if (totals.shards_of_unknown_size === totals.shards) return "unknown";
+  // Other nodes may go on writing to a shard whose leader this node cannot reach.
+  if (state === "unavailable") return `${sum} when last known`;
   return totals.shards_of_unknown_size ? `at least ${sum}` : sum;
 }
 

@@ -91,6 +91,9 @@ export function ShardTable(props: {
           { title: "Load", kind: "number", cell: (shard) => `${compact(load(shard))}/s` },
         ]}
       />
+      {rows.some((shard) => shard.leader === null) && (
+        <small>A shard without a leader shows its last known keys and size.</small>
+      )}
       <div class="actions">
         <small>
           {number(first + 1)} to {number(end)} of {number(rows.length)}

@@ -254,9 +254,10 @@ fn a_mirror_refuses_tracked_reads_and_tracks_the_same_connections_after_its_prom
 
     shell.ok("mirror promote --accept-loss");
     wait_until("a read that stays valid", TIMEOUT, || {
-        pushes(&mut reader)?;
         reader.send("GET k\r\n")?;
-        Ok((pushes(&mut reader)? == ["$4 east"]).then_some(()))
+        // The invalidation of a read can follow the reply to a `PING` of the same pipeline.
+        let all = [pushes(&mut reader)?, pushes(&mut reader)?].concat();
+        Ok((all == ["$4 east"]).then_some(()))
     })?;
     pushes(&mut listener)?;
     expect(&mut west, &[("SET k west", "+OK")])?;

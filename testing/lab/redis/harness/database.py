@@ -156,6 +156,8 @@ class Run:
         old = self.nodes[self.nodes.index(source) - 1]
         name, began, written = old.directory.name, time.monotonic(), 0
         new = self.join(beside=old)
+        # A drain is refused while the new node is not up, because no other node is in its zone.
+        new.await_ready()
         wait_until("the node to join", lambda: new.directory.name in members(source))
         command = source.command(f"cluster drain {name} --yes --wait")
         drain = Process(command, old.directory.with_suffix(".drain"))

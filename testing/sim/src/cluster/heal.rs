@@ -38,6 +38,7 @@ impl Run {
         self.run_until(deadline, Self::jobs_are_done)?;
         self.run_until(deadline, Self::redis_is_done)?;
         let deadline = self.finish_watchers(deadline)?;
+        self.rest_caches(true);
         self.run_with_snapshots_until(deadline, |run| {
             run.opinions_agree()?;
             run.replicas_agree()?;

@@ -112,6 +112,8 @@ pub(super) struct Caches {
     /// The node of each request without a reply.
     requests: BTreeMap<u64, usize>,
     last_request: u64,
+    /// The clients begin no command. With the tiny limits of some seeds, each read is a long program, which appends to the log.
+    pub(super) are_resting: bool,
 }
 
 /// What the clients of a node have done in one poll.
@@ -130,6 +132,7 @@ struct Turn<'a> {
     now: Monotonic,
     shards: u32,
     is_healed: bool,
+    are_resting: bool,
     random: &'a mut Random,
     last_request: &'a mut u64,
     deeds: Deeds,
@@ -252,7 +255,7 @@ impl Host {
             cacher.link.handle_result(turn.now, &mut self.sessions, (**result).clone());
             cacher.step = Step::Poll;
         }
-        if cacher.call.is_none() && turn.time >= cacher.next_call {
+        if cacher.call.is_none() && turn.time >= cacher.next_call && !turn.are_resting {
             cacher.begin_call(turn);
         }
         if cacher.call.is_none() || !matches!(cacher.step, Step::Poll) {
@@ -336,7 +339,8 @@ fn count_of(value: &str) -> u64 {
 
 impl Caches {
     pub(super) fn new(random: Random) -> Self {
-        Self { random, hosts: BTreeMap::new(), requests: BTreeMap::new(), last_request: 0 }
+        let (hosts, requests) = Default::default();
+        Self { random, hosts, requests, last_request: 0, are_resting: false }
     }
 
     /// Takes a reply. Some replies wait, as they would behind the other work of a busy thread.
@@ -388,6 +392,7 @@ impl Run {
                 now: machine.clock.at(self.now),
                 shards: self.mix.shards,
                 is_healed: self.healed,
+                are_resting: caches.are_resting,
                 random: &mut caches.random,
                 last_request: &mut caches.last_request,
                 deeds: Deeds::default(),

@@ -194,8 +194,16 @@ impl Run {
         self.check_subscriber(subscriber, &database)
     }
 
+    /// Stops or continues the commands of the clients with caches. Replicas can only be compared while nothing is appended to their logs.
+    pub(super) fn rest_caches(&mut self, are_resting: bool) {
+        if let Some(redis) = &mut self.clients.redis {
+            redis.caches.are_resting = are_resting;
+        }
+    }
+
     /// Lets the clients read their cached keys again, and waits until they have dropped the stale values.
     fn check_caches(&mut self) -> Result<(), Violation> {
+        self.rest_caches(false);
         let (earliest, deadline) = (self.now + 2 * SECOND, self.now + 30 * SECOND);
         while let Some(fresh) = self.clients.redis.as_ref().map(|it| it.caches.are_fresh()) {
             if self.now >= deadline || self.now >= earliest && fresh.is_ok() {

@@ -53,7 +53,7 @@ test("the dialog explains wrong numbers, and saves after a conflict", async () =
   const tab = await open(`${cluster.url}/ui/#/backups`);
   tab.expect(400);
   await tab.click("Change schedule");
-  await tab.sees("so does every backup of as many recent intervals");
+  await tab.sees("Recent backups stay too");
   for (const [keep, message] of [
     ["1.5", "is a whole number"],
     ["0", "1 to 10,000 backups are kept"],

@@ -129,7 +129,7 @@ function Change(props: { schedule?: Schedule | null; reload(): void }): JSX.Elem
         name="keep"
         type="number"
         initial={shown.keep}
-        hint="This many complete backups stay, and so does every backup of as many recent intervals."
+        hint="Recent backups stay too: with 7 and an interval of 1d, all backups of the last 7 days."
         required
       />
       <Check label={LABELS.continuous} name="continuous" initial={initial.continuous} />

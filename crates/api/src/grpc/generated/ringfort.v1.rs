@@ -1454,6 +1454,7 @@ pub struct ListDeliveriesResponse {
     /// Empty: this is the last page. A page before the last one can have no items.
     #[prost(string, tag = "3")]
     pub next_cursor: ::prost::alloc::string::String,
+    /// As in ReadResponse.
     #[prost(uint64, tag = "4")]
     pub generation: u64,
 }
@@ -1476,6 +1477,77 @@ pub mod list_deliveries_response {
         pub error: ::prost::alloc::string::String,
         #[prost(uint64, tag = "6")]
         pub failed_at_unix_ms: u64,
+    }
+}
+/// The first fields are as in IdsRequest.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ConditionalRequest {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub stream: ::prost::bytes::Bytes,
+    #[prost(string, tag = "2")]
+    pub group: ::prost::alloc::string::String,
+    #[prost(uint64, repeated, tag = "3")]
+    pub ids: ::prost::alloc::vec::Vec<u64>,
+    #[prost(string, tag = "4")]
+    pub idempotency_key: ::prost::alloc::string::String,
+    /// In place of `ids`: all dead messages.
+    #[prost(bool, tag = "5")]
+    pub all: bool,
+    /// Changes only the messages in this state: delayed, pending, waiting or dead.
+    #[prost(enumeration = "MessageState", optional, tag = "6")]
+    pub if_state: ::core::option::Option<i32>,
+    /// Fails with the code `precondition_failed` if the stream has another generation.
+    #[prost(uint64, optional, tag = "7")]
+    pub if_generation: ::core::option::Option<u64>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ConditionalResponse {
+    /// The number of messages that were retried or discarded.
+    #[prost(uint64, tag = "1")]
+    pub count: u64,
+    /// The other messages among `ids`.
+    #[prost(message, repeated, tag = "2")]
+    pub refused: ::prost::alloc::vec::Vec<conditional_response::Refused>,
+}
+/// Nested message and enum types in `ConditionalResponse`.
+pub mod conditional_response {
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Refused {
+        #[prost(uint64, tag = "1")]
+        pub id: u64,
+        #[prost(enumeration = "super::MessageState", tag = "2")]
+        pub state: i32,
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FindMessageRequest {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub stream: ::prost::bytes::Bytes,
+    #[prost(uint64, tag = "2")]
+    pub id: u64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct FindMessageResponse {
+    /// As in ReadResponse.
+    #[prost(uint64, tag = "1")]
+    pub generation: u64,
+    /// Whether Read returns the message.
+    #[prost(bool, tag = "2")]
+    pub stored: bool,
+    #[prost(message, repeated, tag = "3")]
+    pub groups: ::prost::alloc::vec::Vec<find_message_response::Group>,
+}
+/// Nested message and enum types in `FindMessageResponse`.
+pub mod find_message_response {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Group {
+        #[prost(string, tag = "1")]
+        pub name: ::prost::alloc::string::String,
+        #[prost(enumeration = "super::MessageState", tag = "2")]
+        pub state: i32,
+        /// What the listing of this state shows.
+        #[prost(message, optional, tag = "3")]
+        pub item: ::core::option::Option<super::list_deliveries_response::Item>,
     }
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
@@ -1506,63 +1578,54 @@ impl Retention {
         }
     }
 }
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct ConditionalRequest {
-    #[prost(bytes = "bytes", tag = "1")]
-    pub stream: ::prost::bytes::Bytes,
-    #[prost(string, tag = "2")]
-    pub group: String,
-    #[prost(uint64, repeated, tag = "3")]
-    pub ids: Vec<u64>,
-    #[prost(string, tag = "4")]
-    pub idempotency_key: String,
-    #[prost(bool, tag = "5")]
-    pub all: bool,
-    #[prost(int32, optional, tag = "6")]
-    pub if_state: Option<i32>,
-    #[prost(uint64, optional, tag = "7")]
-    pub if_generation: Option<u64>,
+/// The state of a message in one group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum MessageState {
+    Unspecified = 0,
+    Delayed = 1,
+    Backlog = 2,
+    Pending = 3,
+    Waiting = 4,
+    Dead = 5,
+    Finished = 6,
+    Skipped = 7,
+    Removed = 8,
+    Absent = 9,
 }
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct ConditionalResponse {
-    #[prost(uint64, tag = "1")]
-    pub count: u64,
-    #[prost(message, repeated, tag = "2")]
-    pub refused: Vec<conditional_response::Refused>,
-}
-pub mod conditional_response {
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct Refused {
-    #[prost(uint64, tag = "1")]
-    pub id: u64,
-    #[prost(int32, tag = "2")]
-    pub state: i32,
-}
-}
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct FindMessageRequest {
-    #[prost(bytes = "bytes", tag = "1")]
-    pub stream: ::prost::bytes::Bytes,
-    #[prost(uint64, tag = "2")]
-    pub id: u64,
-}
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct FindMessageResponse {
-    #[prost(uint64, tag = "1")]
-    pub generation: u64,
-    #[prost(bool, tag = "2")]
-    pub stored: bool,
-    #[prost(message, repeated, tag = "3")]
-    pub groups: Vec<find_message_response::Group>,
-}
-pub mod find_message_response {
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct Group {
-    #[prost(string, tag = "1")]
-    pub name: String,
-    #[prost(int32, tag = "2")]
-    pub state: i32,
-    #[prost(message, optional, tag = "3")]
-    pub item: Option<super::list_deliveries_response::Item>,
-}
+impl MessageState {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "MESSAGE_STATE_UNSPECIFIED",
+            Self::Delayed => "MESSAGE_STATE_DELAYED",
+            Self::Backlog => "MESSAGE_STATE_BACKLOG",
+            Self::Pending => "MESSAGE_STATE_PENDING",
+            Self::Waiting => "MESSAGE_STATE_WAITING",
+            Self::Dead => "MESSAGE_STATE_DEAD",
+            Self::Finished => "MESSAGE_STATE_FINISHED",
+            Self::Skipped => "MESSAGE_STATE_SKIPPED",
+            Self::Removed => "MESSAGE_STATE_REMOVED",
+            Self::Absent => "MESSAGE_STATE_ABSENT",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "MESSAGE_STATE_UNSPECIFIED" => Some(Self::Unspecified),
+            "MESSAGE_STATE_DELAYED" => Some(Self::Delayed),
+            "MESSAGE_STATE_BACKLOG" => Some(Self::Backlog),
+            "MESSAGE_STATE_PENDING" => Some(Self::Pending),
+            "MESSAGE_STATE_WAITING" => Some(Self::Waiting),
+            "MESSAGE_STATE_DEAD" => Some(Self::Dead),
+            "MESSAGE_STATE_FINISHED" => Some(Self::Finished),
+            "MESSAGE_STATE_SKIPPED" => Some(Self::Skipped),
+            "MESSAGE_STATE_REMOVED" => Some(Self::Removed),
+            "MESSAGE_STATE_ABSENT" => Some(Self::Absent),
+            _ => None,
+        }
+    }
 }

@@ -57,6 +57,8 @@ export interface Found {
   id: number;
   generation: number;
   stored: boolean;
+  /** Null if the stream no longer has the message. */
+  value: Bytes | null;
   groups: (Job & { name: string; state: string })[];
   listedMs: number;
 }
@@ -117,15 +119,26 @@ export async function readValue({ name, generation }: Stream, id: number): Promi
   return found?.id === id ? fromBase64(found.value_b64) : null;
 }
 
-/** Null if the stream has not reached this id. */
-export async function find(name: Bytes, id: string): Promise<Found | null> {
-  try {
-    const found = await call<Found>(`${pathOf(name)}/messages/${segment(encodeURIComponent(id))}`);
-    return { ...found, listedMs: Date.now() };
-  } catch (error) {
-    if (error instanceof ApiError && error.problem.code === "key_not_found") return null;
-    throw error;
-  }
+/**
+ * Returns a function that looks a message up again and again, and gives null while the stream has not reached this id. A value never
+ * changes, so it is read once for each generation.
+ */
+export function messageReader(name: Bytes, id: string): () => Promise<Found | null> {
+  let known: Found | undefined;
+  return async () => {
+    const path = `${pathOf(name)}/messages/${segment(encodeURIComponent(id))}`;
+    const found = await call<Omit<Found, "value" | "listedMs">>(path).catch((error) => {
+      if (error instanceof ApiError && error.problem.code === "key_not_found") return null;
+      throw error;
+    });
+    if (!found) return null;
+    const { generation, stored } = found;
+    const listedMs = Date.now();
+    const earlier = known?.generation === generation ? known.value : null;
+    const value = stored ? (earlier ?? (await readValue({ name, generation }, found.id))) : null;
+    known = { ...found, value, listedMs };
+    return known;
+  };
 }
 
 /** The server changes only the messages that are still in this state, and fails if the stream has another generation. */

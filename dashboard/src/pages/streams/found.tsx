@@ -1,8 +1,8 @@
 // The search for a message by its id, and the card that follows the message's state in each group.
 
 import type { JSX } from "preact";
-import { useState } from "preact/hooks";
-import { type Found, find, STATES } from "../../api/queues";
+import { useMemo, useState } from "preact/hooks";
+import { type Found, messageReader, STATES } from "../../api/queues";
 import { type Bytes, fromText, showKey } from "../../bytes";
 import { Field, type Fields, Form } from "../../components/forms";
 import { Badge, Card, Key } from "../../components/layout";
@@ -10,7 +10,7 @@ import { Empty, Loaded } from "../../components/states";
 import { usePolled } from "../../polling";
 import { navigate, route } from "../../route";
 import { JobActions } from "./actions";
-import { Contents, JobView, ReadContents } from "./job";
+import { Contents, JobView } from "./job";
 
 const PAUSE_MS = 2000;
 const MEANINGS: Record<string, string | undefined> = {
@@ -38,7 +38,11 @@ export function FindForm(): JSX.Element {
 
 export function FoundCard(props: { name: Bytes; id: Bytes; onChange(): void }): JSX.Element {
   const { name, id } = props;
-  const polled = usePolled(id, () => find(name, id), PAUSE_MS);
+  const polled = usePolled(
+    id,
+    useMemo(() => messageReader(name, id), [name, id]),
+    PAUSE_MS,
+  );
   const [outcome, setOutcome] = useState<string>();
   const onEnd = (text?: string): void => {
     setOutcome(text);
@@ -75,11 +79,11 @@ function InGroups(props: {
   found: Found;
   onEnd(outcome?: string): void;
 }): JSX.Element {
-  const { id, generation, stored, groups, listedMs } = props.found;
+  const { id, generation, value, groups, listedMs } = props.found;
   const stream = { name: props.name, generation };
   return (
     <>
-      {stored ? <ReadContents stream={stream} id={id} /> : <Contents value={null} />}
+      <Contents value={value} />
       {groups.map((job) => {
         const queue = { ...stream, group: fromText(job.name) };
         const state = STATES.find((one) => one === job.state);

@@ -73,8 +73,7 @@ export function ListedContents({ stream, job }: { stream: Stream; job: Job }): J
   );
 }
 
-/** The value of a message never changes, so it is read once. */
-export function ReadContents({ stream, id }: { stream: Stream; id: number }): JSX.Element {
+function ReadContents({ stream, id }: { stream: Stream; id: number }): JSX.Element {
   const polled = usePolled(`${stream.generation} ${id}`, () => readValue(stream, id), Infinity);
   return <Loaded from={polled}>{(value) => <Contents value={value} />}</Loaded>;
 }

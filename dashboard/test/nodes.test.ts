@@ -110,7 +110,7 @@ test("a lost node degrades the cluster, and the doctor has the remedy", async ()
   await tab.page.getByRole("article", { name: "c" }).getByText("down", { exact: true }).waitFor();
   await tab.sees(/^Down for \d[\w ]*: .*add a node\. .*--replace c/);
   await tab.sees(/Round trips: rack-2 [^,]*$/);
-  await tab.misses(/Round trips: .*rack-3/);
+  await tab.misses(/^Losing this zone.*rack-3/);
   await tab.inspect("degraded Nodes");
   await tab.page.getByRole("link", { name: "c", exact: true }).click();
   await tab.page.getByRole("heading", { name: "Node c", level: 1 }).waitFor();

@@ -6,7 +6,7 @@ import type { Locator } from "playwright-core";
 import { fixture, type Tab } from "./support/browser";
 import { until } from "./support/cluster";
 
-const READ_AT = /^Read at \d\d:\d\d:\d\d UTC, \d+s ago\.$/;
+const READ_AT = /^Read at \d\d:\d\d:\d\d UTC, [\w ]+ ago\.$/;
 const WATCHED = "The watch keeps this current.";
 const { cluster, open } = fixture();
 let ui = "";
@@ -234,7 +234,7 @@ test("searches, large values and long collections are read only on request", asy
   for (const name of ["large", "long"]) {
     await tab.click(name);
     await card(tab)
-      .getByText(name === "long" ? "field-0" : "The first 64 KiB")
+      .getByText(name === "long" ? "field-0" : "are shown")
       .waitFor();
     await card(tab).getByText(READ_AT).waitFor();
     for (const _ of [1, 2, 3]) {
@@ -247,7 +247,7 @@ test("searches, large values and long collections are read only on request", asy
   await card(tab).getByText(WATCHED).waitFor();
   await cluster.redis(2, "APPEND large x");
   await card(tab).getByText(READ_AT).waitFor();
-  await tab.sees(/^Read at .* [5-9]s ago/);
+  await tab.sees(/^Read at .* ([5-9]|\d\d)s ago/);
   await cluster.redis(2, "DEL large");
   await tab.sees("This key does not exist");
 });

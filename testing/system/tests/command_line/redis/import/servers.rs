@@ -72,7 +72,13 @@ fn flush_of(program: &str) {
     let server = Valkey::start_program(program, shell.home, "--notify-keyspace-events EA");
     server.run("ACL SETUSER events on >pw ~* &* +@all -client");
     for (number, login) in [(0, "//"), (1, "//events:pw@")] {
-        server.run("SET s:old 1\nEVAL \"for i=1,3e6 do redis.call('sadd','large','m'..i) end\" 0");
+        server.run("SET s:old 1");
+        // One script for the whole set can outlast the client's timeout on a busy machine.
+        for part in 0..30 {
+            server.run(&format!(
+                "EVAL \"for i=1,1e5 do redis.call('sadd','large',ARGV[1]..i) end\" 0 m{part}:"
+            ));
+        }
         let import = server.import(&format!("/0 --into {number} --match s:*"));
         let mut following = follow(&shell, &import.replace("//", login));
         std::thread::scope(|scope| {

@@ -9,13 +9,13 @@
 //!
 //! A problem of one file concerns only its own backup. An outage of the whole store ends the listing, the choice and the retention.
 
-mod check;
 mod choice;
 mod clocks;
 mod damage;
 mod listing;
 mod points;
 mod retention;
+mod scheduled;
 #[cfg(test)]
 mod tests;
 
@@ -23,7 +23,6 @@ use std::path::{Path, PathBuf};
 
 use crate::format_time;
 use crate::target::{EXTENSION, Stored};
-pub use check::check;
 pub(crate) use choice::{Candidates, find, location};
 pub use choice::{Choice, choose};
 pub(crate) use damage::mark_damaged;
@@ -32,6 +31,7 @@ pub use listing::{Listed, Problem, list};
 pub use points::{ListedPoint, PointId, list_points};
 pub use retention::Retention;
 pub(crate) use retention::{discard, rotate};
+pub use scheduled::check;
 
 const AUTOMATIC: &str = "-auto";
 const CLUSTER_DIGITS: usize = 8;

@@ -107,6 +107,7 @@ const SLEEPS: &[(&str, &str)] = &[
     ),
     ("crates/server/src/services/mirror/mod.rs", "the pause between two cuts of a mirror"),
     ("crates/server/src/services/mirror/calls.rs", "the pause before a mirror repeats a call"),
+    ("crates/cli/src/commands/cluster/change.rs", "nothing announces that a node counts as dead"),
     ("crates/cli/src/pauses.rs", "a sleep that lasts too long is a pause"),
     ("crates/router/src/accounts.rs", "the interval between refreshes"),
     ("crates/router/src/router.rs", "router.stop_delay"),

@@ -374,7 +374,7 @@ impl<B: Keys> StreamsCaller<'_, B> {
             match refused.map(i32::from) {
                 None => response.count += 1,
                 Some(state) => {
-                    response.refused.push(v1::conditional_response::Refused { id, state })
+                    response.refused.push(v1::conditional_response::Refused { id, state });
                 }
             }
         }

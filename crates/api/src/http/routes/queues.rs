@@ -310,7 +310,7 @@ fn item(message: &Message, state: MessageState) -> Value {
     match state {
         MessageState::Pending => shown["lease_ms"] = message.lease_ms.into(),
         MessageState::Waiting | MessageState::Delayed => {
-            shown["delay_ms"] = message.delay_ms.into()
+            shown["delay_ms"] = message.delay_ms.into();
         }
         _ => {}
     }

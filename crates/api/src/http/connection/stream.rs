@@ -84,7 +84,10 @@ impl<I: AsyncRead + Unpin> AsyncRead for Stream<I> {
             self.link.reads_after_write.replace(Some(cx.waker().clone()));
             return Poll::Pending;
         }
-        let bytes_max = is_short.then(|| self.link.turn.borrow().short_read_bytes());
+        let bytes_max = is_short.then(|| match self.link.footprint.is_memory_full() {
+            true => self.link.turn.borrow().shortest_read_bytes(),
+            false => self.link.turn.borrow().short_read_bytes(),
+        });
         if self.link.turn.borrow().is_over() || bytes_max == Some(0) {
             cx.waker().wake_by_ref();
             return Poll::Pending;

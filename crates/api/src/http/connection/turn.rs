@@ -5,6 +5,7 @@
 //! the backlog in the socket, so the length of a stall does not matter.
 //!
 //! A request takes memory before it can be refused. While memory is short, a turn therefore reads only a few requests.
+//! Without any memory, a turn reads one frame, because hundreds of connections may have their turn before the first refusal is sent.
 
 use super::heads::HTTP2_PREFACE;
 
@@ -58,6 +59,11 @@ impl Turn {
         if self.frames < SHORT_FRAMES_MAX { self.skip_bytes + SHORT_AHEAD_BYTES } else { 0 }
     }
 
+    /// The same while no memory is left. A read ends with the length of the next frame.
+    pub(crate) fn shortest_read_bytes(&self) -> usize {
+        if self.frames == 0 { self.skip_bytes + LENGTH_BYTES - self.length_bytes } else { 0 }
+    }
+
     /// Follows the input. `is_http2` is true from the read that completes the preface.
     pub(crate) fn note_read(&mut self, mut bytes: &[u8], is_http2: bool) {
         loop {
@@ -80,6 +86,23 @@ impl Turn {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn without_memory_each_turn_completes_one_frame() {
+        let mut turn = Turn::default();
+        turn.note_read(HTTP2_PREFACE, true);
+        let frames = [[0, 0, 2, 1, 0, 0, 0, 0, 1, 7, 7]; 3].concat();
+        let (mut rest, mut left) = (&frames[..], Vec::new());
+        while !rest.is_empty() {
+            turn.begin();
+            while turn.shortest_read_bytes() > 0 && !rest.is_empty() {
+                let read = rest.split_off(..turn.shortest_read_bytes().min(rest.len())).unwrap();
+                turn.note_read(read, true);
+            }
+            left.push(rest.len());
+        }
+        assert_eq!(left, [30, 19, 8, 0]);
+    }
 
     #[test]
     fn frames_are_counted_in_reads_of_any_size() {

@@ -19,8 +19,9 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// Time for the head of a request, and for its answer, on a client's connection beyond the limit.
 pub const REFUSED_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A listener serves so many connections even without memory for them, so that the clients of another listener cannot lock out an operator.
-const ASSURED_CONNECTIONS: usize = 8;
+/// A listener serves so many connections even without memory for them, so that the clients of another listener cannot lock out an operator,
+/// or the pool of an application.
+const ASSURED_CONNECTIONS: usize = 48;
 
 static NOT_ACCEPTED: LogThrottle = LogThrottle::new();
 

@@ -45,7 +45,7 @@ pub(in crate::worker) struct MemoryAdmission {
     share: MemoryShare,
     /// The bytes by which this worker's shards were allowed to grow at the host's last measurement.
     measured: u64,
-    /// What is left of this worker's part of all free memory, including the reserve.
+    /// What is left of this worker's part of all free memory, including the reserve and the overdraft.
     free: u64,
     /// What was refused since the host's last measurement.
     pub(super) report: MemoryReport,
@@ -58,7 +58,7 @@ impl MemoryAdmission {
     pub(in crate::worker) fn measure(&mut self, share: MemoryShare) {
         let Memory { limit, used, workers, .. } = share.memory;
         (self.share, self.measured) = (share, share.growth_max);
-        self.free = limit.saturating_sub(used) / workers.max(1);
+        self.free = limit.saturating_add(share.overdraft).saturating_sub(used) / workers.max(1);
     }
 
     /// The number of bytes by which this worker's shards may grow.
@@ -371,6 +371,16 @@ mod tests {
             admitted += 1024;
         }
         assert_eq!(admitted, MIB);
+    }
+
+    #[test]
+    fn only_small_overwrites_use_the_overdraft() {
+        let can = |used| {
+            let mut admission = with_used(used * MIB);
+            admission.measure(MemoryShare { overdraft: 4 * MIB, ..admission.share });
+            [200, 64 << 10].map(|growth| admission.can_overwrite(growth))
+        };
+        assert_eq!([131, 132].map(can), [[true, false], [false, false]]);
     }
 
     #[test]

@@ -47,6 +47,8 @@ pub struct MemoryShare {
     pub intake_max: u64,
     /// How many bytes of snapshots it may accept from other leaders.
     pub snapshot_max: u64,
+    /// By how many bytes small overwrites may take the whole node beyond its limit.
+    pub overdraft: u64,
 }
 
 /// What a worker has refused for lack of memory between two measurements.
@@ -63,7 +65,13 @@ impl Default for MemoryShare {
     fn default() -> Self {
         let memory =
             Memory { limit: u64::MAX, used: 0, workers: 1, holds_data: true, is_shared: false };
-        Self { memory, growth_max: u64::MAX, intake_max: u64::MAX, snapshot_max: u64::MAX }
+        Self {
+            memory,
+            growth_max: u64::MAX,
+            intake_max: u64::MAX,
+            snapshot_max: u64::MAX,
+            overdraft: 0,
+        }
     }
 }
 
@@ -141,6 +149,7 @@ impl Memory {
             intake_max: free.saturating_sub(reserve / REST_SHARE) / workers,
             // A snapshot may be the only way to learn of deletes.
             snapshot_max: free / workers,
+            overdraft: 0,
         }
     }
 }

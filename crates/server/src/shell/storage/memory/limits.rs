@@ -35,6 +35,14 @@ pub(crate) struct Bound {
     pub(crate) used: u64,
 }
 
+impl Bound {
+    /// By how many bytes the smallest writes may exceed the limit. The use of the setting includes code, which the kernel can drop. The other
+    /// limits are hard.
+    pub(crate) fn overdraft(self) -> u64 {
+        if self.source == Source::Setting { self.limit / CODE_SHARE / 2 } else { 0 }
+    }
+}
+
 /// Limits from this size on mean that there is none: version 1 of cgroups shows the largest number of whole pages.
 const NO_LIMIT: u64 = 1 << 60;
 const STATM: &str = "/proc/self/statm";

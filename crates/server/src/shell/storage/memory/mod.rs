@@ -217,7 +217,8 @@ impl MemoryMonitor {
             ..state.figures
         };
         let reusable = state.reusable.observe(used, stored, reserve);
-        Memory { used: used.saturating_sub(reusable), ..memory }.share()
+        let share = Memory { used: used.saturating_sub(reusable), ..memory }.share();
+        MemoryShare { overdraft: bound.overdraft(), ..share }
     }
 
     /// Takes what a worker has refused for lack of memory.

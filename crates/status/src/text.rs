@@ -37,6 +37,15 @@ pub fn date(seconds: i64) -> String {
     format!("{}T{:02}:{:02}:{:02}Z", time.date(), time.hour(), time.minute(), time.second())
 }
 
+/// Formats a time as `2026-01-31T09:30:00.250Z`.
+#[must_use]
+pub fn format_time(unix_ms: u64) -> String {
+    let at = time::OffsetDateTime::from_unix_timestamp_nanos(i128::from(unix_ms) * 1_000_000);
+    let at = at.unwrap_or(time::OffsetDateTime::UNIX_EPOCH);
+    let (hour, minute, second, milli) = at.to_hms_milli();
+    format!("{}T{hour:02}:{minute:02}:{second:02}.{milli:03}Z", at.date())
+}
+
 /// A number with its thousands apart.
 #[must_use]
 pub fn grouped(number: u64) -> String {

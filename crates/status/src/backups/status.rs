@@ -6,7 +6,7 @@ use ringfort_types::format_duration;
 use serde::Serialize;
 
 use super::{BackupsView, GoodBackup, Schedule};
-use crate::text::{date, escape, span};
+use crate::text::{escape, format_time, span};
 
 /// What `ringfort backup schedule` says, apart from the [problems](BackupsView::problems).
 #[derive(Clone, Debug, Serialize)]
@@ -169,7 +169,7 @@ fn settings(schedule: &Schedule) -> String {
 }
 
 fn time(unix_ms: u64) -> String {
-    if unix_ms == 0 { "an unknown time".into() } else { date((unix_ms / 1000).cast_signed()) }
+    if unix_ms == 0 { "an unknown time".into() } else { format_time(unix_ms) }
 }
 
 /// A text as one word of a POSIX shell.

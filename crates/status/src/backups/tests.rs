@@ -48,6 +48,13 @@ fn the_age_of_a_continuous_backup_is_a_bound_and_that_of_a_wrong_clock_is_unknow
 }
 
 #[test]
+fn a_time_has_milliseconds_as_in_version_0_4_0() {
+    let run = BackupRun { node: "a".into(), began_unix_ms: NOW + 865, ..BackupRun::default() };
+    let status = BackupsView { run: Some(run), ..BackupsView::default() }.status(NOW);
+    assert_eq!(status.runs[0].text, "on a since 2027-01-15T08:00:00.865Z");
+}
+
+#[test]
 fn a_loss_is_named_with_the_remaining_backup_until_it_is_dismissed() {
     let mut record = after_a_loss();
     assert_eq!(record.status(NOW).summary, "the newest backup is lost");

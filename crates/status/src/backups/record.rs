@@ -447,6 +447,17 @@ mod tests {
     }
 
     #[test]
+    fn the_stored_form_of_level_8_is_read() {
+        let stored = r#"{"lacks_target":true,"lost":{"reason":"gone","remaining":{"node":"a",
+            "backup":{"name":"b","location":"/b.rfb","encrypted":true,"has_exclusions":true}}}}"#;
+        let record: BackupsView = serde_json::from_str(stored).unwrap();
+        let backup = &record.checked().unwrap().backup;
+        assert!(record.lacks_target && backup.is_encrypted && backup.has_exclusions);
+        assert_eq!(backup.location.as_deref(), Some("/b.rfb"));
+        assert_eq!(record.lost.unwrap().reason, "gone");
+    }
+
+    #[test]
     fn the_node_that_has_succeeded_goes_first_at_the_next_time_of_the_schedule() {
         let (view, due) = (after(Some(NOON + MINUTE), 0), NOON + 14 * HOUR);
         assert_eq!(

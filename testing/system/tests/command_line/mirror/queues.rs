@@ -103,6 +103,8 @@ fn a_switchover_and_a_restore_keep_errors_and_cancellations() {
         pair.west.ok(command);
         assert_eq!(first(&pair.west, "waiting"), failed, "{command}");
         assert_eq!(first(&pair.west, "delayed")["id"], 3, "{command}");
+        let found = pair.west.http().get("/v1/streams/jobs/messages/3").unwrap().json();
+        assert_eq!(found["groups"][0]["state"], "delayed", "{command}");
     }
 }
 

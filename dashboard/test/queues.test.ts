@@ -246,6 +246,21 @@ test("binary values are shown as hex, and large values are read on request", asy
   await tab.sees("fourth");
 });
 
+test("a delete spares a stream that was created again while its dialog was open", async () => {
+  const tab = await open(`${ui}?prefix=reborn`);
+  await queue("reborn", {}, ["first"]);
+  for (const name of ["reborn", "workers"]) {
+    await tab.click(`Delete ${name}`);
+    await cluster.call("DELETE", "/v1/streams/reborn");
+    await queue("reborn", {}, ["second"]);
+    await tab.click("Delete");
+    await tab.sees("so nothing was deleted");
+    const { messages, groups } = await cluster.call("GET", "/v1/streams/reborn/info");
+    assert.deepEqual([messages, groups.length], [1, 1]);
+    await tab.page.reload();
+  }
+});
+
 test("all pages of dead messages are retried", async () => {
   await deadQueue("held", 2);
   const tab = await open(`${ui}?name=held`);

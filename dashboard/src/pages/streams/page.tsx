@@ -83,13 +83,11 @@ function Streams({ prefix }: { prefix: Bytes }): JSX.Element {
 }
 
 function Stream(props: StreamProps): JSX.Element {
-  const { name, info, reload } = props;
+  const { name, info } = props;
   const actions = (
     <>
       <LatestMessages name={name} />
-      <Removal name={name} reload={reload}>
-        This deletes {count(info.messages, "message")}, and all groups.
-      </Removal>
+      <Removal {...props}>This deletes {count(info.messages, "message")}, and all groups.</Removal>
     </>
   );
   return (
@@ -150,7 +148,7 @@ function Groups({ name, info, reload }: StreamProps): JSX.Element {
           title: "Actions",
           kind: "actions",
           cell: (group) => (
-            <Removal name={name} group={fromText(group.name)} reload={reload}>
+            <Removal name={name} info={info} group={fromText(group.name)} reload={reload}>
               Its consumers end with an error. A consumer that starts later creates the group again,
               and gets all messages once more.
             </Removal>
@@ -162,14 +160,21 @@ function Groups({ name, info, reload }: StreamProps): JSX.Element {
 }
 
 /** Deletes a stream, or one of its groups. */
-function Removal(props: {
-  name: Bytes;
-  group?: Bytes;
-  reload(): void;
-  children: ComponentChildren;
-}): JSX.Element | null {
-  const { name, group, reload } = props;
+function Removal(
+  props: StreamProps & { group?: Bytes; children: ComponentChildren },
+): JSX.Element | null {
+  const { name, info, group, reload } = props;
   if (!may("write", name)) return null;
+  // A delete takes no condition, and the dialog may have been open for long.
+  const remove = async (): Promise<void> => {
+    const { generation } = await call<StreamInfo>(`${pathOf(name)}/info`);
+    if (generation !== info.generation) {
+      throw new Error(
+        "The stream was created again or restored meanwhile, so nothing was deleted. Close this dialog, and look at the stream again.",
+      );
+    }
+    await call(pathOf(name, group), { method: "DELETE" });
+  };
   return (
     <Action
       label="Delete"
@@ -182,9 +187,7 @@ function Removal(props: {
       class="quiet"
       submit="Delete"
       isDangerous
-      onSubmit={async () => {
-        await call(pathOf(name, group), { method: "DELETE" }).finally(reload);
-      }}
+      onSubmit={() => remove().finally(reload)}
     >
       <p>{props.children}</p>
     </Action>

@@ -104,7 +104,8 @@ export interface Finding {
   summary: string;
   evidence: string;
   remedy: string;
-  subject: "cluster" | "backups" | "quotas";
+  /** Version 0.4.0 does not send it. */
+  subject?: "cluster" | "backups" | "quotas";
 }
 
 export interface Room {
@@ -152,6 +153,7 @@ export interface Overview {
     shards: number;
     keys: number;
     bytes: number;
+    /** Version 0.4.0 does not send it. */
     shards_of_unknown_size?: number;
     working_copies_min: number;
   };
@@ -161,7 +163,8 @@ export interface Overview {
     keys: (KeyName & { hash: string; shard: number; per_second: number })[];
   };
   requests?: Requests;
-  backups: BackupStatus;
+  /** Version 0.4.0 does not send it. */
+  backups?: BackupStatus;
   cluster: {
     replication_factor: number;
     nodes: Node[];
@@ -262,6 +265,7 @@ export interface Quota {
 
 export interface Quotas {
   quotas: Quota[];
-  outside: string | null;
+  /** Version 0.4.0 sends neither this member nor the `shown` of a quota. */
+  outside?: string | null;
   warnings: string[];
 }

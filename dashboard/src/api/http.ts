@@ -92,6 +92,13 @@ export async function call<T>(path: string, options: Options = {}): Promise<T> {
   });
 }
 
+/** Behind a load balancer, an older node may answer during a rolling upgrade. `command` shows what that answer lacks. */
+export function olderNode(command: string): Error {
+  return new Error(
+    `A node of an older version has answered, which cannot fill this page. Until all nodes are upgraded, use \`${command}\`.`,
+  );
+}
+
 /** A name as one segment of a path. */
 export function segment(encoded: string): string {
   if (/^\.\.?$/.test(encoded)) {

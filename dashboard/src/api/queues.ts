@@ -68,9 +68,16 @@ interface Result {
   detail?: string;
 }
 
-function list(queue: Queue, state: State, limit: number, cursor?: string | null): Promise<Listing> {
+async function list(
+  queue: Queue,
+  state: State,
+  limit: number,
+  cursor?: string | null,
+): Promise<Listing> {
   const query = `limit=${limit}${cursor ? `&cursor=${encodeURIComponent(cursor)}` : ""}`;
-  return call(`${pathOf(queue.name, queue.group)}/${state}?${query}`);
+  const page = await call<Listing>(`${pathOf(queue.name, queue.group)}/${state}?${query}`);
+  // Version 0.4.0 names no generation. The one that was read earlier is safe, because the server refuses it if it is outdated.
+  return { ...page, generation: page.generation ?? queue.generation };
 }
 
 async function listPage(queue: Queue, state: State, cursor?: string): Promise<JobPage> {

@@ -1,15 +1,16 @@
 // The node judges the backups. This page only lays out its words, and changes the schedule.
 
 import type { JSX } from "preact";
-import { useOverview } from "../api/cluster";
-import type { BackupLine, Backups, Schedule } from "../api/documents";
-import { call } from "../api/http";
+import { pauseFor } from "../api/cluster";
+import type { BackupLine, BackupStatus, Backups, Overview, Schedule } from "../api/documents";
+import { call, olderNode } from "../api/http";
 import { Action } from "../components/dialog";
 import { Findings } from "../components/findings";
 import { Check, Field, type Fields } from "../components/forms";
 import { Card, PageHead } from "../components/layout";
 import { Loaded, Prose } from "../components/states";
 import { exactSpan, parseCount, parseDuration, sentence } from "../format";
+import { usePolled } from "../polling";
 
 const DEFAULT: Schedule = {
   enabled: true,
@@ -28,8 +29,14 @@ const LABELS = {
 };
 const NAMES = Object.keys(LABELS) as (keyof typeof LABELS)[];
 
+async function read(): Promise<Overview & { backups: BackupStatus }> {
+  const { backups, ...overview } = await call<Overview>("v1/cluster/overview");
+  if (!backups) throw olderNode("ringfort backup schedule");
+  return { ...overview, backups };
+}
+
 export function BackupsPage(): JSX.Element {
-  const polled = useOverview();
+  const polled = usePolled("backups", read, pauseFor);
   return (
     <>
       <PageHead title="Backups" />

@@ -2,7 +2,7 @@
 
 import type { JSX } from "preact";
 import type { Quota, Quotas } from "../api/documents";
-import { call } from "../api/http";
+import { call, olderNode } from "../api/http";
 import { databaseOf } from "../api/redis";
 import { fromText } from "../bytes";
 import { Badge, type Column, Key, PageHead, Table } from "../components/layout";
@@ -28,8 +28,14 @@ const COLUMNS: Column<Quota>[] = [
   { title: "Covers", cell: (quota) => <span class="folded">{coverage(quota)}</span> },
 ];
 
+async function read(): Promise<Quotas> {
+  const answer = await call<Quotas>("v1/quotas");
+  if (answer.quotas.some((quota) => !quota.shown)) throw olderNode("ringfort quota list");
+  return answer;
+}
+
 export function QuotasPage(): JSX.Element {
-  const polled = usePolled("quotas", () => call<Quotas>("v1/quotas"), 3000);
+  const polled = usePolled("quotas", read, 3000);
   return (
     <>
       <PageHead title="Quotas">Usage and limits count one copy of the data.</PageHead>

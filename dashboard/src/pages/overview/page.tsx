@@ -53,7 +53,7 @@ function total({ state, totals }: Overview, sum: string): string {
   if (totals.shards_of_unknown_size === totals.shards) return "unknown";
   // Other nodes may go on writing to a shard whose leader this node cannot reach.
   if (state === "unavailable") return `${sum} when last known`;
-  return totals.shards_of_unknown_size ? `at least ${sum}` : sum;
+  return totals.shards_of_unknown_size === 0 ? sum : `at least ${sum}`;
 }
 
 function mirrorFacts(mirror: Overview["cluster"]["mirror"]): Record<string, string> {
@@ -82,7 +82,7 @@ function State({ overview }: { overview: Overview }): JSX.Element {
             Keys: total(overview, number(totals.keys)),
             Data: total(overview, size(totals.bytes)),
             Copies: copies(overview),
-            "Last backup": overview.backups.age,
+            "Last backup": overview.backups?.age ?? "unknown",
             ...mirrorFacts(cluster.mirror),
           }}
         />

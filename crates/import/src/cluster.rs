@@ -126,10 +126,19 @@ impl Cluster {
     }
 }
 
-/// The caches that the user can see. An import also has to work through a proxy that passes only some routes.
+/// The caches that the user can see.
 pub(crate) async fn caches(client: &Client) -> Result<Vec<Quota>, Error> {
+    Ok(quotas(client).await?.into_iter().filter(is_cache).collect())
+}
+
+pub(crate) fn is_cache(quota: &Quota) -> bool {
+    quota.when_full == "evict"
+}
+
+/// The quotas that the user can see. An import also has to work through a proxy that passes only some routes.
+pub(crate) async fn quotas(client: &Client) -> Result<Vec<Quota>, Error> {
     match client.quotas().await {
-        Ok(all) => Ok(all.quotas.into_iter().filter(|it| it.when_full == "evict").collect()),
+        Ok(all) => Ok(all.quotas),
         Err(error) if lacks_route(&error) => Ok(Vec::new()),
         Err(error) => Err(error),
     }

@@ -23,7 +23,7 @@ pub(crate) struct Proofs {
 pub(crate) struct Proof {
     #[prost(fixed64, tag = 1)]
     pub(crate) mirror: u64,
-    /// Whether the mirror has ever been the paired one. Nothing displaces the latest such mirror.
+    /// Whether this is the latest mirror that has read as the paired one. Nothing displaces that mirror.
     #[prost(bool, tag = 2)]
     pub(crate) is_paired: bool,
     #[prost(message, repeated, tag = 3)]
@@ -53,6 +53,8 @@ impl Proofs {
         let is_later = |seen: &Seen| seen.position > first && !new.positions.contains(seen);
         positions.extend(known.positions.into_iter().filter(is_later));
         positions.truncate(POSITIONS_MAX);
+        // A replaced mirror may go on following, and must not keep the place of its successor.
+        self.mirrors.iter_mut().for_each(|other| other.is_paired &= !new.is_paired);
         let is_paired = known.is_paired || new.is_paired;
         self.mirrors.push(Proof { mirror: new.mirror, is_paired, positions });
         if self.mirrors.len() > MIRRORS_MAX {
@@ -61,10 +63,9 @@ impl Proofs {
     }
 
     /// The mirror that gives way is the oldest one of the user with the most mirrors, so one user's drills displace only each other.
-    /// The latest paired mirror never gives way.
+    /// The paired mirror never gives way.
     fn displaced(&self) -> usize {
-        let paired = self.mirrors.iter().rposition(|it| it.is_paired);
-        let others = || (0..self.mirrors.len()).filter(|index| Some(*index) != paired);
+        let others = || (0..self.mirrors.len()).filter(|index| !self.mirrors[*index].is_paired);
         let user = |index: usize| MirrorReader::user_of(self.mirrors[index].mirror);
         let count = |index| others().filter(|other| user(*other) == user(index)).count();
         others().min_by_key(|index| Reverse(count(*index))).unwrap_or(0)
@@ -108,6 +109,16 @@ mod tests {
             (2..100).for_each(|id| proofs.add(&Proof { is_paired, ..of("other", id) }));
             assert_eq!([1, 2, 99].map(|position| proofs.has(at(position))), [true, false, true]);
         }
+    }
+
+    #[test]
+    fn a_replaced_mirror_that_still_follows_does_not_keep_the_place_of_its_successor() {
+        let mut proofs = Proofs::default();
+        proofs.add(&Proof { is_paired: true, ..proof(1, [1; 2]) });
+        proofs.add(&proof(0, [0; 2]));
+        proofs.add(&proof(1, [2; 2]));
+        (3..100).for_each(|drill| proofs.add(&proof(drill, [drill; 2])));
+        assert_eq!([0, 2].map(|position| proofs.has(at(position))), [true, false]);
     }
 
     #[test]

@@ -95,6 +95,9 @@ async fn look(client: &Client, accepts_downtime: bool) -> Result<Look<bool>, Err
     if survives_stop && cluster.shards.iter().any(lacks_copies) {
         return Ok(Look::Waiting("some keys do not have three working copies yet".into()));
     }
+    if survives_stop && copies::has_fragile_catalog(&cluster) {
+        return Ok(Look::Waiting("the catalog does not have three working voters yet".into()));
+    }
     // One node would otherwise answer for several, as at a loopback address or behind a load balancer.
     let mut advertised = BTreeMap::new();
     for NodeView { id, client: address, .. } in members.clone() {

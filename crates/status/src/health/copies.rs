@@ -3,7 +3,7 @@
 //! A shard has at most one replica on each node. A cluster of fewer nodes than the replication factor has all the copies that
 //! it can have. A copy that is missing although a node is there for it is a fault.
 
-use crate::{ClusterReport, NodeState, RecoveryView, ReplicaRole, ShardView};
+use crate::{ClusterReport, NodeState, RecoveryView, ReplicaRole, ShardView, groups};
 
 /// The fewest copies of which a majority is left after a failure.
 pub const TOLERANT_MIN: usize = 3;
@@ -34,6 +34,15 @@ impl Copies {
 #[must_use]
 pub fn working(cluster: &ClusterReport, shard: &ShardView) -> usize {
     Copies::of(cluster, shard).working
+}
+
+/// Whether the stop of a single node would leave the catalog without a majority. A cluster that grows can be in that state although its
+/// shards have all their copies.
+#[must_use]
+pub fn has_fragile_catalog(cluster: &ClusterReport) -> bool {
+    groups::all(cluster)
+        .take_while(|group| group.is_catalog)
+        .any(|catalog| catalog.voters.iter().any(|node| !catalog.has_majority_without(node)))
 }
 
 /// Whether a shard has fewer working copies than its cluster has nodes for.
@@ -105,4 +114,22 @@ fn members(cluster: &ClusterReport) -> usize {
 
 fn configured(cluster: &ClusterReport) -> usize {
     usize::try_from(cluster.replication_factor).unwrap_or(usize::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn the_catalog_needs_three_voters_to_survive_a_stop() {
+        let ids = ["a", "b", "c"];
+        let is_fragile = |voters: usize| {
+            let nodes = ids.map(|id| json!({"id": id, "state": "active"}));
+            let cluster = json!({"nodes": nodes, "catalog": {"voters": ids[..voters]}});
+            has_fragile_catalog(&serde_json::from_value(cluster).unwrap())
+        };
+        assert_eq!([1, 2, 3].map(is_fragile), [true, true, false]);
+    }
 }

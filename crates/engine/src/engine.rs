@@ -290,6 +290,16 @@ pub trait StorageEngine: Send {
         Vec::new()
     }
 
+    /// Whether the changes of this store alone exceed that limit, and a flush or a compaction will end that. Work that can wait should do so.
+    fn awaits_flush(&self, _group: GroupId) -> bool {
+        false
+    }
+
+    /// Drops cached large values, because a write lacks memory. Returns the stores whose flush would free more.
+    fn release_memory(&mut self) -> Vec<GroupId> {
+        Vec::new()
+    }
+
     /// The newest generation on disk if it may be newer than the one that the log names. It must not be used
     /// again.
     fn newest_generation(&self, _group: GroupId) -> Generation {

@@ -478,6 +478,14 @@ impl StorageEngine for TableEngine {
         [self.largest_buffers(), self.cluttered_buffers()].concat()
     }
 
+    fn awaits_flush(&self, group: GroupId) -> bool {
+        self.exceeds_limit(group)
+    }
+
+    fn release_memory(&mut self) -> Vec<GroupId> {
+        self.release()
+    }
+
     fn newest_generation(&self, group: GroupId) -> Generation {
         let tables = self.stores.get(&group).and_then(|store| store.tables.as_ref());
         tables.map_or(Generation(0), |(_, tables)| tables.state().generation)

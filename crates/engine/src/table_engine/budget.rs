@@ -11,6 +11,12 @@ use super::store::Store;
 
 /// The most stores that are chosen at once.
 const CHOSEN_MAX: usize = 64;
+/// A lack of memory flushes the stores that have this fraction of the limit. Smaller flushes would free little, and add many files.
+const RELEASED_SHARE: usize = 4;
+
+fn can_flush(store: &Store) -> bool {
+    store.flushing.is_none() && store.compactions.allow_flush()
+}
 
 impl TableEngine {
     /// The stores with the largest buffers, if all buffers exceed their limit: as many as would halve
@@ -20,7 +26,6 @@ impl TableEngine {
         if self.buffered < limit {
             return Vec::new();
         }
-        let can_flush = |store: &Store| store.flushing.is_none() && store.compactions.allow_flush();
         let idle = self.stores.iter().filter(|(_, store)| can_flush(store));
         let mut sizes: Vec<_> =
             idle.map(|(group, store)| (store.buffered_bytes(), *group)).collect();
@@ -32,6 +37,23 @@ impl TableEngine {
             goes_on
         });
         chosen.map(|(_, group)| group).collect()
+    }
+
+    /// See [`StorageEngine::awaits_flush`](crate::StorageEngine::awaits_flush).
+    pub(super) fn exceeds_limit(&self, group: GroupId) -> bool {
+        self.stores.get(&group).is_some_and(|store| {
+            store.buffered_bytes() >= self.buffer_limit().max(1)
+                && store.compactions.status().failure.is_none()
+        })
+    }
+
+    /// See [`StorageEngine::release_memory`](crate::StorageEngine::release_memory).
+    pub(super) fn release(&mut self) -> Vec<GroupId> {
+        self.cache.clear_large();
+        let bytes_min = self.options.buffer_bytes / RELEASED_SHARE;
+        let idle = self.stores.iter().filter(|(_, store)| can_flush(store));
+        let large = idle.filter(|(_, store)| store.buffered_bytes() > bytes_min);
+        large.map(|(group, _)| *group).collect()
     }
 
     /// Whether a store takes changes now. While a flush runs, the buffers may grow to twice their limit.

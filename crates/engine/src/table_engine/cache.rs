@@ -198,6 +198,11 @@ impl RecordCache {
         self.large.remove(&lookup);
     }
 
+    /// Forgets all large records.
+    pub(super) fn clear_large(&mut self) {
+        self.large.clear();
+    }
+
     /// Approximate memory, in bytes.
     pub(super) fn bytes(&self) -> u64 {
         self.records.weight() + self.large.weight()

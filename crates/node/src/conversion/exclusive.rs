@@ -249,6 +249,14 @@ impl StorageEngine for ExclusiveEngine {
         self.engine.flush_wanted()
     }
 
+    fn awaits_flush(&self, group: GroupId) -> bool {
+        self.engine.awaits_flush(group)
+    }
+
+    fn release_memory(&mut self) -> Vec<GroupId> {
+        self.engine.release_memory()
+    }
+
     fn newest_generation(&self, group: GroupId) -> Generation {
         self.engine.newest_generation(group)
     }

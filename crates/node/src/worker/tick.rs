@@ -59,6 +59,9 @@ impl Worker {
         self.requests.reads.retain(|ticket, _| pending.contains(*ticket));
         self.listings.queue.retain(|asked| pending.contains(asked.ticket));
         self.flushes.checkpoints.want(self.replicas.engine.flush_wanted());
+        if self.disk.memory.take_lack() {
+            self.flushes.checkpoints.want(self.replicas.engine.release_memory());
+        }
         let most = self.replicas.engine.flushes_max();
         self.flushes.due = self.flushes.checkpoints.is_due(now, most)
             || self.flushes.install_due(now, &self.replicas);

@@ -316,6 +316,14 @@ impl StorageEngine for ObservedEngine {
         self.inner.flush_wanted()
     }
 
+    fn awaits_flush(&self, group: GroupId) -> bool {
+        self.inner.awaits_flush(group)
+    }
+
+    fn release_memory(&mut self) -> Vec<GroupId> {
+        self.inner.release_memory()
+    }
+
     fn newest_generation(&self, group: GroupId) -> Generation {
         self.inner.newest_generation(group)
     }

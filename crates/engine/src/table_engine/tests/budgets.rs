@@ -75,6 +75,33 @@ fn a_range_of_large_values_is_fetched_in_small_pieces() {
 }
 
 #[test]
+fn a_lack_of_memory_frees_large_values_below_the_limits() {
+    let mut engine = restarted(&ModelTables::default(), &[("a", "1")]);
+    put(&mut engine, 2, &[("small", "2")]);
+    assert_eq!(engine.release_memory(), []);
+    put(&mut engine, 3, &[("large", &"v".repeat(3 * VALUE_BYTES))]);
+    assert_eq!((engine.flush_wanted(), engine.release_memory()), (vec![], vec![GROUP]));
+    engine.flush(GROUP, Generation(2)).unwrap();
+    run_jobs(&mut engine);
+    let stats = engine.stats();
+    assert!(stats.buffer_bytes + stats.cache_bytes < 1 << 10, "{stats:?}");
+    assert_eq!(get(&engine, "large").unwrap().len(), 3 * VALUE_BYTES);
+}
+
+#[test]
+fn a_store_above_the_limit_awaits_the_end_of_its_flush() {
+    let mut engine = restarted(&ModelTables::default(), &[("a", "1")]);
+    delete(&mut engine, 0..100);
+    assert!(!engine.awaits_flush(GROUP));
+    put(&mut engine, 2, &[("large", &"v".repeat(1 << 20))]);
+    assert!(engine.awaits_flush(GROUP) && engine.flush_wanted().contains(&GROUP));
+    engine.flush(GROUP, Generation(2)).unwrap();
+    assert!(engine.awaits_flush(GROUP));
+    run_jobs(&mut engine);
+    assert!(!engine.awaits_flush(GROUP));
+}
+
+#[test]
 fn a_piece_is_not_used_after_a_flush() {
     let mut engine = restarted(&ModelTables::default(), &[("a", "1")]);
     engine.fetch_range(GROUP, Range::default(), 10);

@@ -52,12 +52,16 @@ pub(in crate::worker) struct MemoryAdmission {
     pub(in crate::worker) peers: PeerDiskSpace,
     /// How much other nodes may use, as far as they have announced it.
     limits: BTreeMap<NodeNumber, u64>,
+    /// A write has lacked this node's memory since the last measurement, and whether the engine has released memory since then.
+    is_lacking: bool,
+    has_released: bool,
 }
 
 impl MemoryAdmission {
     pub(in crate::worker) fn measure(&mut self, share: MemoryShare) {
         let Memory { limit, used, workers, .. } = share.memory;
         (self.share, self.measured) = (share, share.growth_max);
+        self.is_lacking &= !std::mem::take(&mut self.has_released);
         self.free = limit.saturating_add(share.overdraft).saturating_sub(used) / workers.max(1);
     }
 
@@ -138,11 +142,22 @@ impl MemoryAdmission {
         self.peers.admit(growth);
     }
 
+    /// Notes that a write needs more of this node's memory than the last measurement has left, if that is so.
+    pub(in crate::worker) fn note_need(&mut self, growth: u64) {
+        self.is_lacking |= growth > self.measured.max(self.own());
+    }
+
+    /// Whether the engine should release memory now. That is so at most once between two measurements.
+    pub(in crate::worker) fn take_lack(&mut self) -> bool {
+        self.is_lacking && !std::mem::replace(&mut self.has_released, true)
+    }
+
     /// Records a refused put.
     pub(in crate::worker) fn refuse(&mut self, now: Monotonic, growth: u64, full: FullMemory) {
         if full == FullMemory::Unmeasured {
             return;
         }
+        self.note_need(growth);
         self.report.refused += 1;
         self.report.is_full |= full == FullMemory::Own;
         self.peers.refuse(now, growth);
@@ -332,6 +347,21 @@ mod tests {
         let mut admission = MemoryAdmission::default();
         admission.measure(memory.share());
         admission
+    }
+
+    #[test]
+    fn a_lack_releases_memory_once_for_each_measurement() {
+        let mut admission = with_used(90 * MIB);
+        let mut takes = |growth, measures| {
+            if measures {
+                admission.measure(admission.share);
+            }
+            admission.note_need(growth);
+            admission.take_lack()
+        };
+        assert_eq!([takes(MIB, false), takes(16 * MIB, false)], [false, true]);
+        assert_eq!([takes(16 * MIB, false), takes(MIB, true)], [false, false]);
+        assert!(takes(16 * MIB, false));
     }
 
     #[test]

@@ -241,6 +241,7 @@ impl<'a> Room<'a> {
 
 /// Finds out whether room will be made for a program that has found none.
 pub(super) fn shortage(gate: &mut Gate<'_>, growth: u64) -> Shortage {
+    gate.disk.memory.note_need(growth);
     if gate.awaits_eviction(growth) {
         return Shortage::Evicting;
     }

@@ -14,6 +14,9 @@ use crate::worker::redis::event::Event;
 use crate::worker::redis::queue::Pause;
 use crate::worker::redis::turn::Turn;
 
+/// The memory that the steps of a flush need while they are under way.
+const FLUSH_BYTES: u64 = (FLUSH_STEPS_MAX as u64) << 20;
+
 /// Lets one program work, and proposes the steps that are due. Returns whether the replica has to be polled.
 pub(in crate::worker::redis) fn poll(turn: &mut Turn<'_>) -> bool {
     let (group, now) = (turn.group, turn.now);
@@ -45,6 +48,14 @@ pub(in crate::worker::redis) fn poll(turn: &mut Turn<'_>) -> bool {
         if !may_propose {
             return has_released;
         }
+        // Deleted keys stay in memory until the store is flushed. On a full disk, they have to be deleted all the same.
+        let awaits_flush = engine.awaits_flush(group)
+            && turn.disk.fits(engine, group)
+            && !turn.disk.is_exhausted();
+        if open.replica.state().programs().values().any(|it| it.unflushed.is_some()) {
+            turn.disk.memory.note_need(FLUSH_BYTES);
+        }
+        let flush_keys = (!awaits_flush).then_some(flush_keys);
         let proposed =
             propose(long, now, (group, &mut open.replica, engine), (inherits, flush_keys));
         proposed.map_err(|error| turn.events.push(Event::Failed(error))).unwrap_or(false)
@@ -121,11 +132,12 @@ fn work(turn: &mut Turn<'_>) {
 }
 
 /// Proposes the steps of this leader's programs, and the steps that need no program in memory. Returns whether there were any.
+/// Without `flush_keys`, flushes wait.
 fn propose(
     long: &mut LongPrograms,
     now: Monotonic,
     (group, replica, engine): (GroupId, &mut Replica, &mut dyn StorageEngine),
-    (inherits, flush_keys): (bool, usize),
+    (inherits, flush_keys): (bool, Option<usize>),
 ) -> Result<bool, MachineError> {
     let (mut has_proposed, mut is_refused) = (false, false);
     let mut propose = |replica: &mut Replica, step: &ProgramStep| {
@@ -148,7 +160,8 @@ fn propose(
         let action = match replica.steps_under_way(id) {
             0 if is_needless => ProgramAction::Drop(Round::default().to_bytes()),
             steps if steps < FLUSH_STEPS_MAX && record.unflushed.is_some() => {
-                let Some(step) = replica.upkeep().next_flush_step(engine, id, flush_keys)? else {
+                let Some(keys) = flush_keys else { continue };
+                let Some(step) = replica.upkeep().next_flush_step(engine, id, keys)? else {
                     continue;
                 };
                 step

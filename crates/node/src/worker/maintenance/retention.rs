@@ -1,8 +1,8 @@
 //! Decides how much history each shard keeps, and has leaders trim it.
 //!
 //! The replicas of a worker share one budget: the largest histories are cut to the same size. While a node of a shard lacks room for as much
-//! again, the budget is halved each second. So history goes before keys are evicted or refused. Otherwise, what long Redis programs have
-//! added lately does not count.
+//! again, or for a refused put that would fit without the history, the budget is halved each second. So history goes before keys are
+//! evicted or refused. Otherwise, what long Redis programs have added lately does not count.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -119,8 +119,13 @@ impl Retention {
         // A lack of room halves the budget until the budget is below the present size.
         let squeezing = (whole / total.max(1)).max(1).ilog2() + 1;
         if now.since(self.decided) >= PAUSE {
+            let refused = stores.disk.peers.needed(now).max(stores.disk.memory.peers.needed(now));
+            // All workers share the room that this worker frees.
+            let freed = total.saturating_sub(least) / u64::from(stores.config.workers);
             let lacks_room = |(_, group): &(u64, GroupId)| {
-                Shard::of(stores.config, stores.disk, stores.replicas, *group).lacks_room(total)
+                let shard = Shard::of(stores.config, stores.disk, stores.replicas, *group);
+                shard.lacks_room(total)
+                    || shard.lacks_room(refused) && !shard.lacks_room(refused.saturating_sub(freed))
             };
             let halvings = match total > least && sizes.iter().any(lacks_room) {
                 true => squeezing,

@@ -39,7 +39,7 @@ pub(crate) struct BatchBuilder {
 }
 
 /// A buffer that grew beyond this size for one large batch is freed afterwards.
-const BUFFER_KEPT_BYTES_MAX: usize = 8 << 20;
+const BUFFER_KEPT_BYTES_MAX: usize = 4 << 20;
 
 impl BatchBuilder {
     pub(crate) fn new(context: SegmentContext) -> Self {

@@ -152,8 +152,17 @@ impl Stage {
     /// Stores the values that rows can read, for Redis and as keys.
     fn store(&mut self, is_read: impl Fn(&str) -> bool) -> Result<()> {
         let (redis, mut http) = (&mut self.redis, self.node.client());
-        let mut call =
-            |command: &str, reply| retry("a write", TIMEOUT, || expect(redis, command, reply));
+        let port = self.redis_port;
+        let mut call = |command: &str, reply| {
+            retry("a write", TIMEOUT, || {
+                let result = expect(redis, command, reply);
+                if result.is_err() {
+                    // A node closes the connection of a write whose outcome is unknown.
+                    *redis = RedisClient::connect(port, None)?;
+                }
+                result
+            })
+        };
         for (key, bytes) in VALUES.into_iter().filter(|(key, _)| is_read(key)) {
             let value = "x".repeat(bytes);
             call(&format!("SET {key} {value}"), "+OK")?;

@@ -1,5 +1,6 @@
 //! An upgrade that is held: all nodes get the new version, return to the earlier version, and get the new version again. Only then is the
-//! upgrade finished.
+//! upgrade finished. The first time, the [`mirror`] gets the new version before its primary, as the manual says. The second time, it keeps
+//! the earlier version.
 //!
 //! If both versions have the same feature level, the steps are the same, but no node holds anything and the finish changes nothing.
 
@@ -8,20 +9,25 @@ use ringfort_testkit::{Cluster, node_id, retry};
 use serde_json::{Value, json};
 
 use super::traffic::Traffic;
-use super::{NOTICE_TIMEOUT, replace, step};
+use super::{NOTICE_TIMEOUT, mirror, replace, step};
 use crate::launcher::{Launcher, NODES, running};
 
 const FINISH: &str = "/v1/cluster/upgrade/finish";
 
-pub(super) fn go_back_and_finish(
+/// Upgrades both clusters with a held feature level, and returns them to the earlier version.
+pub(super) fn go_back(
     cluster: &mut Cluster,
+    mirror: &mut Cluster,
     traffic: &Traffic,
     old: &Launcher,
     new: &Launcher,
 ) -> anyhow::Result<()> {
     await_patch(cluster, "/v1/cluster/settings", r#"{"repair_after_ms":900000}"#)?;
     let earlier_level = newest_level(cluster)?;
+    step("upgrade the mirror, and hold the upgrade");
+    mirror::replace(mirror, new, true)?;
     upgrade_and_hold(cluster, traffic, new, earlier_level)?;
+    mirror::await_following(mirror)?;
     step("change the cluster while the upgrade is held");
     await_patch(cluster, "/v1/cluster/settings", r#"{"moves_max":7}"#)?;
     await_patch(cluster, &format!("/v1/cluster/nodes/{}", node_id(0)), r#"{"capacity":1.01}"#)?;
@@ -36,8 +42,20 @@ pub(super) fn go_back_and_finish(
             && shards.all(|shard| shard["state"] == "serving" && shard["under_replicated"] == false)
     })?;
     await_patch(cluster, "/v1/cluster/settings", r#"{"moves_max":4}"#)?;
+    step("return the mirror to the earlier version");
+    mirror::replace(mirror, old, false)
+}
 
+/// Upgrades the primary with a held feature level, and finishes the upgrade.
+pub(super) fn go_forward(
+    cluster: &mut Cluster,
+    mirror: &Cluster,
+    traffic: &Traffic,
+    new: &Launcher,
+) -> anyhow::Result<()> {
+    let earlier_level = newest_level(cluster)?;
     upgrade_and_hold(cluster, traffic, new, earlier_level)?;
+    mirror::await_following(mirror)?;
     finish(cluster, earlier_level)?;
     traffic.await_progress()
 }

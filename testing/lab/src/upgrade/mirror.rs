@@ -1,14 +1,13 @@
-//! A mirror of one node, which keeps the earlier version while its primary is upgraded.
+//! A mirror of one node, which follows its primary through all combinations of the two versions.
 
-use std::collections::HashMap;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use ringfort_testkit::{Cluster, retry};
 
-use super::nodes::Change;
-use super::puts;
-use crate::launcher::{Launcher, stop_nodes};
+use super::restart;
+use super::traffic::Outcome;
+use crate::launcher::Launcher;
 
 /// The maximum time until the mirror has caught up.
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -20,12 +19,18 @@ pub(super) fn start(primary: &Cluster, launcher: &Launcher) -> anyhow::Result<Cl
     let urls =
         Vec::from_iter(primary.ports().iter().map(|port| format!("http://127.0.0.1:{port}")));
     launcher.time_command(mirror.node(0), &["mirror", "start", "--from", &urls.join(",")])?;
-    retry("the mirror to follow", TIMEOUT, || {
-        let status = mirror.document(0, "/v1/mirror")?;
-        ensure!(status["state"] == "following", "{status}");
-        Ok(())
-    })?;
+    await_following(&mirror)?;
     Ok(mirror)
+}
+
+/// Restarts the mirror with an executable, and waits until it follows again.
+pub(super) fn replace(
+    mirror: &mut Cluster,
+    launcher: &Launcher,
+    holds_upgrade: bool,
+) -> anyhow::Result<()> {
+    restart(mirror, 0, launcher, holds_upgrade)?;
+    await_following(mirror)
 }
 
 /// Waits until the primary's higher feature level has paused the mirror, and then follows the remedy.
@@ -35,33 +40,24 @@ pub(super) fn upgrade(mirror: &mut Cluster, launcher: &Launcher) -> anyhow::Resu
         ensure!(status.to_string().contains("upgrade the mirror"), "{status}");
         Ok(())
     })?;
-    stop_nodes(mirror, &[0])?;
-    mirror.node_mut(0).set_options(|options| options.binary(launcher.executable.clone()));
-    mirror.start_node(0)?;
-    Ok(())
+    replace(mirror, launcher, false)
 }
 
-/// Waits until the mirror has the last acknowledged value of every key.
-pub(super) fn check(mirror: &Cluster, changes: &[Change]) -> anyhow::Result<()> {
-    let latest = puts::latest(changes);
-    retry("the mirror to have every acknowledged write", TIMEOUT, || {
-        let (status, values) = (mirror.document(0, "/v1/mirror")?, values(mirror)?);
-        let missing = latest.iter().find(|change| values.get(&change.key) != Some(&change.value));
-        ensure!(missing.is_none(), "the mirror lacks {missing:?}, and its status is {status}");
+/// Makes the mirror the primary, and checks that it has everything that was acknowledged.
+pub(super) fn check(mirror: &Cluster, new: &Launcher, outcome: &Outcome) -> anyhow::Result<()> {
+    await_following(mirror)?;
+    new.time_command(mirror.node(0), &["mirror", "switchover", "--yes"])?;
+    outcome.check_at(mirror.node(0).port()).context("at the mirror")
+}
+
+/// Waits until the mirror has applied a cut that is newer than this call.
+pub(super) fn await_following(mirror: &Cluster) -> anyhow::Result<()> {
+    let begun = Instant::now();
+    retry("the mirror to follow", TIMEOUT, || {
+        let waited_ms = begun.elapsed().as_millis();
+        let status = mirror.document(0, "/v1/mirror")?;
+        let is_current = status["lag_ms"].as_u64().is_some_and(|lag| u128::from(lag) < waited_ms);
+        ensure!(status["state"] == "following" && is_current, "{status}");
         Ok(())
     })
-}
-
-fn values(mirror: &Cluster) -> anyhow::Result<HashMap<String, String>> {
-    const LISTING: &str = "/v1/kv?consistency=stale&limit=1000";
-    let (mut values, mut target) = (HashMap::new(), LISTING.to_owned());
-    loop {
-        let page = mirror.document(0, &target)?;
-        for item in page["items"].as_array().context("a listing has no items")? {
-            let text = |name: &str| item[name].as_str().with_context(|| item.to_string());
-            values.insert(text("key")?.to_owned(), text("value")?.to_owned());
-        }
-        let Some(cursor) = page["next_cursor"].as_str() else { return Ok(values) };
-        target = format!("{LISTING}&cursor={cursor}");
-    }
 }

@@ -1,14 +1,18 @@
 //! `cargo xtask upgrade-test`: upgrades three nodes of the last release one after the other, under [`traffic`].
 //!
-//! The upgrade is [`held`], taken back, and finished. A router keeps the earlier version, and a [`mirror`] is upgraded last. In the end a fourth node
-//! [`join`]s, and everything that was acknowledged has to be there. Optionally, the last part checks that an older release is [`refused`].
+//! The upgrade is [`held`], taken back, and finished. A router keeps the earlier version, and a [`mirror`] and two [`backups`] follow the cluster.
+//! In the end a fourth node [`join`]s. Everything that was acknowledged has to be in the cluster, in both backups and in the mirror.
+//! Optionally, the last part checks that an older release is [`refused`].
 
+mod backups;
 mod bank;
 mod held;
+mod jobs;
 mod join;
 mod mirror;
 mod nodes;
 mod puts;
+mod redis;
 mod refused;
 mod traffic;
 mod watcher;
@@ -18,15 +22,18 @@ use std::time::Duration;
 
 use anyhow::Context;
 use clap::Args;
-use ringfort_testkit::{Cluster, node_id};
+use ringfort_testkit::{Cluster, free_ports, node_id};
 use xtask::workspace::target_directory;
 
+use self::backups::Backups;
 use self::traffic::Traffic;
 use crate::earlier::earlier_executable;
-use crate::launcher::{Launcher, stop_nodes};
+use crate::launcher::{Launcher, NODES, stop_nodes};
 use crate::options::{build_release, existing_file};
 
 pub(crate) const LAST_RELEASE: &str = "9d054a63";
+/// The engines of the nodes, so that the files of each engine pass between the versions.
+const ENGINES: [&str; NODES] = ["memory", "lsm", "memory"];
 /// The maximum time until the cluster has noticed a change of its nodes.
 const NOTICE_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -58,12 +65,24 @@ pub(crate) fn run(root: &Path, options: &Options) -> anyhow::Result<()> {
     let new =
         Launcher::new(root, options.new_binary.clone().map_or_else(|| build_release(root), Ok)?)?;
     step("start three earlier nodes");
-    let mut cluster = old.cluster()?;
-    let result = upgrade(&mut cluster, &old, &new);
-    if result.is_err()
-        && let Err(error) = save_logs(&cluster, &target_directory(root).join("upgrade-test"))
-    {
-        eprintln!("the logs of the nodes were not saved: {error:#}");
+    let (backups, redis_ports) = (Backups::new(&old)?, free_ports(NODES)?);
+    let mut cluster = Cluster::start(NODES, NODES, |node, options| {
+        backups
+            .configure(old.configure(options))
+            .set("listen.redis", &format!("127.0.0.1:{}", redis_ports[node]))
+            .set("storage.engine", ENGINES[node])
+    })?;
+    cluster.await_feature_level()?;
+    step("start an earlier mirror");
+    let mut mirror = mirror::start(&cluster, &old)?;
+    let result = upgrade(&mut cluster, &mut mirror, &backups, redis_ports, &old, &new);
+    if result.is_err() {
+        let directory = target_directory(root).join("upgrade-test");
+        let saved = save_logs(&cluster, &directory)
+            .and_then(|()| save_logs(&mirror, &directory.join("mirror")));
+        if let Err(error) = saved {
+            eprintln!("the logs of the nodes were not saved: {error:#}");
+        }
     }
     println!("from {}", old.executable.display());
     for (title, value) in result? {
@@ -76,32 +95,55 @@ pub(crate) fn run(root: &Path, options: &Options) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn upgrade(cluster: &mut Cluster, old: &Launcher, new: &Launcher) -> anyhow::Result<Rows> {
-    cluster.await_feature_level()?;
-    step("start an earlier router and an earlier mirror");
-    let (router, mut mirror) = (old.router(cluster)?, mirror::start(cluster, old)?);
+fn upgrade(
+    cluster: &mut Cluster,
+    mirror: &mut Cluster,
+    backups: &Backups,
+    redis_ports: Vec<u16>,
+    old: &Launcher,
+    new: &Launcher,
+) -> anyhow::Result<Rows> {
+    step("start an earlier router and the backups");
+    let (router, backup_command) = (old.router(cluster)?, backups.start(cluster, old)?);
     let with_router = |cluster: &Cluster| [cluster.ports(), vec![router.port()]].concat();
-    let traffic = Traffic::new(with_router(cluster));
+    let traffic = Traffic::new(with_router(cluster), redis_ports);
     let (joined, mut outcome) = traffic.run_during(|| {
         traffic.await_progress()?;
-        held::go_back_and_finish(cluster, &traffic, old, new)?;
-        mirror::upgrade(&mut mirror, new)?;
+        held::go_back(cluster, mirror, &traffic, old, new)?;
+        step("verify the backups with the earlier version");
+        backups.verify(cluster, old)?;
+        held::go_forward(cluster, mirror, &traffic, new)?;
+        step("upgrade the paused mirror");
+        mirror::upgrade(mirror, new)?;
         let joined = join::add_node(cluster, new)?;
         traffic.await_progress().map(|()| joined)
     })?;
     step("check that nothing is lost");
     outcome.check(&with_router(cluster))?;
-    mirror::check(&mirror, &outcome.changes)?;
+    step("restore both backups");
+    backups.check(backup_command, new, &outcome)?;
+    step("switch over to the mirror");
+    mirror::check(mirror, new, &outcome)?;
     let all = cluster.live();
     stop_nodes(cluster, &all)?;
     Ok([traffic.rows(&outcome), joined].concat())
 }
 
-/// Stops a node with SIGTERM, and starts it with another executable and the same data. Returns when the node serves and all traffic has
-/// continued.
+/// Restarts a node, and returns when all traffic has continued.
 fn replace(
     cluster: &mut Cluster,
     traffic: &Traffic,
+    node: usize,
+    launcher: &Launcher,
+    holds_upgrade: bool,
+) -> anyhow::Result<()> {
+    restart(cluster, node, launcher, holds_upgrade)?;
+    traffic.await_progress()
+}
+
+/// Stops a node with SIGTERM, and starts it with another executable and the same data. Returns when the node serves.
+fn restart(
+    cluster: &mut Cluster,
     node: usize,
     launcher: &Launcher,
     holds_upgrade: bool,
@@ -112,8 +154,7 @@ fn replace(
         let options = options.binary(launcher.executable.clone());
         if holds_upgrade { options.set(HOLD, "true") } else { options.unset(HOLD) }
     });
-    cluster.start_node(node)?;
-    traffic.await_progress()
+    cluster.start_node(node)
 }
 
 fn save_logs(cluster: &Cluster, directory: &Path) -> anyhow::Result<()> {

@@ -41,16 +41,16 @@ impl Nodes {
         HttpClient::new(self.ports[node % self.ports.len()]).with_timeout(ATTEMPT_TIMEOUT)
     }
 
-    /// Sends a request to one node after the other until it succeeds, and returns the body of the answer.
+    /// Sends a request to one node after the other until it succeeds.
     ///
     /// # Errors
     /// A node has refused the request permanently, or no node has accepted it in time.
-    pub(super) fn send(&self, request: &Request<'_>) -> anyhow::Result<Value> {
+    pub(super) fn answer(&self, request: &Request<'_>) -> anyhow::Result<Response> {
         let what = format!("an answer to {} {}", request.method, request.target);
         let (mut node, mut failure) = (self.turn.fetch_add(1, Ordering::Relaxed), String::new());
         let answer = wait_until(&what, REQUEST_TIMEOUT, || {
             failure = match self.client(node).send(request) {
-                Ok(answer) if answer.status == 200 => return Ok(Some(answer.json())),
+                Ok(answer) if answer.status == 200 => return Ok(Some(answer)),
                 Ok(answer) if is_transient(&answer) => answer.text(),
                 Ok(answer) => bail!("{what} is {}, {}", answer.status, answer.text()),
                 Err(error) => error.to_string(),
@@ -62,6 +62,24 @@ impl Nodes {
         answer.with_context(|| format!("a request has failed (last retried failure: {failure:?})"))
     }
 
+    /// Returns the JSON of the [answer](Self::answer).
+    pub(super) fn send(&self, request: &Request<'_>) -> anyhow::Result<Value> {
+        Ok(self.answer(request)?.json())
+    }
+
+    pub(super) fn send_json(
+        &self,
+        method: &str,
+        target: &str,
+        body: &Value,
+        idempotency_key: Option<&str>,
+    ) -> anyhow::Result<Value> {
+        let mut headers = vec![("Content-Type", "application/json")];
+        headers.extend(idempotency_key.map(|key| ("Idempotency-Key", key)));
+        let body = body.to_string();
+        self.send(&Request { method, target, headers: &headers, body: body.as_bytes() })
+    }
+
     /// Posts operations to `/v1/txn` or `/v1/batch`, and returns one result for each.
     pub(super) fn post(
         &self,
@@ -69,11 +87,8 @@ impl Nodes {
         operations: &[Value],
         idempotency_key: Option<&str>,
     ) -> anyhow::Result<Vec<Value>> {
-        let mut headers = vec![("Content-Type", "application/json")];
-        headers.extend(idempotency_key.map(|key| ("Idempotency-Key", key)));
-        let body = serde_json::json!({ "ops": operations }).to_string();
-        let request = Request { method: "POST", target, headers: &headers, body: body.as_bytes() };
-        let answer = self.send(&request)?;
+        let body = serde_json::json!({ "ops": operations });
+        let answer = self.send_json("POST", target, &body, idempotency_key)?;
         let results = answer["results"].as_array().filter(|all| all.len() == operations.len());
         results.cloned().with_context(|| format!("{target} has not answered everything: {answer}"))
     }

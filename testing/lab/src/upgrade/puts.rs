@@ -23,7 +23,7 @@ pub(super) fn put(nodes: &Nodes, client: usize, number: usize) -> anyhow::Result
 }
 
 /// The last acknowledged change of each key.
-pub(super) fn latest(changes: &[Change]) -> Vec<&Change> {
+fn latest(changes: &[Change]) -> Vec<&Change> {
     let mut latest = BTreeMap::new();
     for change in changes {
         let known = latest.entry(&change.key).or_insert(change);

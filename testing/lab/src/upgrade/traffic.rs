@@ -1,20 +1,26 @@
-//! The clients that run throughout an upgrade: [`puts`], the [`bank`] and [`Watcher`]s.
+//! The clients that run throughout an upgrade: [`puts`], the [`bank`], [`Watcher`]s, [`redis`] clients, and a queue of [`jobs`].
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow, ensure};
-use ringfort_testkit::wait_until;
+use ringfort_testkit::{wait_until, wait_until_every};
 
 use super::nodes::{Change, Nodes};
+use super::redis::{self, Editor};
 use super::watcher::Watcher;
-use super::{Rows, bank, millis, puts};
+use super::{Rows, bank, jobs, millis, puts};
 use crate::launcher::NODES;
 
 const PUTTERS: usize = 8;
 const TELLERS: usize = 3;
+/// The pause between two operations of a client.
+const PAUSE: Duration = Duration::from_millis(3);
+/// A Redis edit writes several pages, so more frequent edits would displace the history that the watchers need.
+const EDIT_PAUSE: Duration = Duration::from_millis(100);
 /// Between two steps of the upgrade, every client has to complete this many operations within the timeout.
 const PROGRESS: usize = 5;
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(60);
@@ -29,16 +35,22 @@ enum Role {
     /// Checks snapshots of all accounts.
     Auditor,
     Watcher,
+    /// Edits the Redis database that has the number of the client.
+    Editor,
+    Producer,
+    Consumer,
 }
 
 #[derive(Debug)]
 pub(super) struct Traffic {
     nodes: Nodes,
+    redis_ports: Vec<u16>,
     /// Each client with the number of operations that it has completed.
     clients: Vec<(Role, AtomicUsize)>,
     /// Set at the end of the test, and when a client fails.
     is_over: AtomicBool,
     acknowledged: Mutex<Acknowledged>,
+    finished_jobs: Mutex<BTreeSet<u64>>,
 }
 
 #[derive(Debug, Default)]
@@ -54,21 +66,28 @@ struct Acknowledged {
 /// What the clients were told.
 #[derive(Debug)]
 pub(super) struct Outcome {
-    pub(super) changes: Vec<Change>,
+    changes: Vec<Change>,
     watchers: Vec<Watcher>,
+    /// The number of edits in each Redis database.
+    edits: Vec<usize>,
+    produced_jobs: u64,
+    finished_jobs: BTreeSet<u64>,
 }
 
 impl Traffic {
-    pub(super) fn new(ports: Vec<u16>) -> Self {
-        let mut roles = vec![Role::Putter; PUTTERS];
+    pub(super) fn new(ports: Vec<u16>, redis_ports: Vec<u16>) -> Self {
+        let mut roles = vec![Role::Editor; NODES];
+        roles.extend([Role::Putter; PUTTERS]);
         roles.extend([Role::Teller; TELLERS]);
-        roles.push(Role::Auditor);
+        roles.extend([Role::Auditor, Role::Producer, Role::Consumer]);
         roles.extend([Role::Watcher; NODES]);
         Self {
             nodes: Nodes::new(ports),
+            redis_ports,
             clients: roles.into_iter().map(|role| (role, AtomicUsize::new(0))).collect(),
             is_over: AtomicBool::new(false),
             acknowledged: Mutex::default(),
+            finished_jobs: Mutex::default(),
         }
     }
 
@@ -80,6 +99,7 @@ impl Traffic {
         &self,
         work: impl FnOnce() -> anyhow::Result<T>,
     ) -> anyhow::Result<(T, Outcome)> {
+        jobs::configure(&self.nodes)?;
         // All watches begin before the first write.
         let begin = |(client, (role, _)): (usize, &(Role, AtomicUsize))| {
             (*role == Role::Watcher).then(|| Watcher::begin(&self.nodes, client)).transpose()
@@ -102,9 +122,14 @@ impl Traffic {
             }
             done
         })?;
-        let changes = std::mem::take(&mut self.acknowledged().changes);
-        let watchers = watchers.into_iter().flatten().collect();
-        Ok((done, Outcome { changes, watchers }))
+        let outcome = Outcome {
+            changes: std::mem::take(&mut lock(&self.acknowledged).changes),
+            watchers: watchers.into_iter().flatten().collect(),
+            edits: self.counts(Role::Editor).collect(),
+            produced_jobs: self.completed(Role::Producer) as u64,
+            finished_jobs: std::mem::take(&mut *lock(&self.finished_jobs)),
+        };
+        Ok((done, outcome))
     }
 
     /// Waits until every client has completed further operations.
@@ -121,7 +146,7 @@ impl Traffic {
     }
 
     pub(super) fn rows(&self, outcome: &Outcome) -> Rows {
-        let acknowledged = self.acknowledged();
+        let acknowledged = lock(&self.acknowledged);
         let of_watchers =
             |count: fn(&Watcher) -> usize| -> usize { outcome.watchers.iter().map(count).sum() };
         let counts = [
@@ -130,6 +155,9 @@ impl Traffic {
             ("snapshots of the accounts that added up", self.completed(Role::Auditor)),
             ("changes that the watchers saw, none missing", of_watchers(|it| it.changes)),
             ("watches resumed with a token", of_watchers(|it| it.resumptions)),
+            ("Redis edits, each applied once", self.completed(Role::Editor)),
+            ("jobs, none lost", self.completed(Role::Producer)),
+            ("finished jobs, none delivered again", self.completed(Role::Consumer)),
             ("retries", self.nodes.retries.load(Ordering::Relaxed)),
         ];
         let mut rows = Rows::from(counts.map(|(title, count)| (title, count.to_string())));
@@ -140,16 +168,15 @@ impl Traffic {
 
     fn run_client(&self, client: usize, mut watcher: Option<&mut Watcher>) -> anyhow::Result<()> {
         let (role, count) = &self.clients[client];
-        let ran = wait_until("the end of the test", TEST_TIMEOUT, || {
+        let mut editor = Editor::new(&self.redis_ports, client);
+        let pause = if *role == Role::Editor { EDIT_PAUSE } else { PAUSE };
+        let ran = wait_until_every(pause, "the end of the test", TEST_TIMEOUT, || {
             match &mut watcher {
                 Some(watcher) => watcher.follow(&self.nodes, |watcher| {
                     count.store(watcher.changes, Ordering::Relaxed);
                     !self.is_over()
                 })?,
-                None => {
-                    self.request(*role, client, count.load(Ordering::Relaxed))?;
-                    count.fetch_add(1, Ordering::Relaxed);
-                }
+                None => count.store(self.request(client, &mut editor)?, Ordering::Relaxed),
             }
             Ok(self.is_over().then_some(()))
         });
@@ -157,34 +184,44 @@ impl Traffic {
         ran.with_context(|| format!("a {role:?} has failed"))
     }
 
-    fn request(&self, role: Role, client: usize, number: usize) -> anyhow::Result<()> {
-        let begun = Instant::now();
+    /// Makes a client's next request, and returns the number of operations that the client has completed.
+    fn request(&self, client: usize, editor: &mut Editor<'_>) -> anyhow::Result<usize> {
+        let (role, count) = &self.clients[client];
+        let (done, begun) = (count.load(Ordering::Relaxed), Instant::now());
         match role {
             Role::Putter => {
-                let change = puts::put(&self.nodes, client, number)?;
-                self.acknowledged().add_put(change, begun);
+                let change = puts::put(&self.nodes, client, done)?;
+                lock(&self.acknowledged).add_put(change, begun);
             }
             Role::Teller => {
-                let changes = bank::transfer(&self.nodes, client, number)?;
-                self.acknowledged().changes.extend(changes);
+                let changes = bank::transfer(&self.nodes, client, done)?;
+                lock(&self.acknowledged).changes.extend(changes);
             }
             Role::Auditor => drop(bank::snapshot(&self.nodes)?),
+            Role::Editor => editor.edit(done)?,
+            Role::Producer => jobs::produce(&self.nodes, done as u64 + 1)?,
+            Role::Consumer => {
+                let mut finished = lock(&self.finished_jobs);
+                jobs::consume(&self.nodes, &mut finished)?;
+                return Ok(finished.len());
+            }
             Role::Watcher => unreachable!("a watcher sends no requests"),
         }
-        Ok(())
+        Ok(done + 1)
+    }
+
+    /// The number of completed operations of each client with a role.
+    fn counts(&self, role: Role) -> impl Iterator<Item = usize> {
+        let clients = self.clients.iter().filter(move |(other, _)| *other == role);
+        clients.map(|(_, count)| count.load(Ordering::Relaxed))
     }
 
     fn completed(&self, role: Role) -> usize {
-        let clients = self.clients.iter().filter(|(other, _)| *other == role);
-        clients.map(|(_, count)| count.load(Ordering::Relaxed)).sum()
+        self.counts(role).sum()
     }
 
     fn is_over(&self) -> bool {
         self.is_over.load(Ordering::Relaxed)
-    }
-
-    fn acknowledged(&self) -> MutexGuard<'_, Acknowledged> {
-        self.acknowledged.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -202,14 +239,24 @@ impl Outcome {
     /// Checks that each node and router returns everything that was acknowledged, and that every watcher has seen it.
     pub(super) fn check(&mut self, ports: &[u16]) -> anyhow::Result<()> {
         for (node, port) in ports.iter().enumerate() {
-            self.check_node(&Nodes::new(vec![*port])).with_context(|| format!("at node {node}"))?;
+            self.check_at(*port).with_context(|| format!("at node {node}"))?;
         }
         let nodes = Nodes::new(ports.to_vec());
         self.watchers.iter_mut().try_for_each(|watcher| watcher.check(&nodes, &self.changes))
     }
 
-    fn check_node(&self, node: &Nodes) -> anyhow::Result<()> {
+    /// Checks that the node or router with this port returns everything that was acknowledged.
+    pub(super) fn check_at(&self, port: u16) -> anyhow::Result<()> {
+        let node = &Nodes::new(vec![port]);
         puts::check_values(node, &self.changes)?;
-        bank::audit(&bank::snapshot(node)?, &self.changes)
+        bank::audit(&bank::snapshot(node)?, &self.changes)?;
+        for (database, edits) in self.edits.iter().enumerate() {
+            redis::check(node, database, *edits)?;
+        }
+        jobs::check(node, self.produced_jobs, &self.finished_jobs)
     }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

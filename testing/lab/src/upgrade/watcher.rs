@@ -99,7 +99,10 @@ impl Watcher {
     }
 
     fn take(&mut self, line: &Value) -> anyhow::Result<()> {
+        // The keys of Redis databases have an internal form, so the test only follows their tokens.
+        let is_redis = line["key"].as_str().is_some_and(|key| key.starts_with("{redis"));
         match line["type"].as_str() {
+            Some("put" | "delete") if is_redis => {}
             Some("put") => {
                 let key = line["key"].as_str().context("the line has no key")?;
                 let version = line["version"].as_u64().context("the line has no version")?;

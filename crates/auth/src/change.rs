@@ -52,7 +52,12 @@ pub enum Change {
     /// Removes a user. One of the identity provider is barred until it is created again.
     DeleteUser(String),
     /// Creates or replaces a role.
-    PutRole(String, Role),
+    PutRole {
+        name: String,
+        role: Role,
+        /// The role as the caller has read it. The change is refused if the role differs by now.
+        expected: Option<Role>,
+    },
     /// Removes a role, also from its users.
     DeleteRole(String),
     /// Adds a node's signing key in place of its earlier ones.
@@ -82,7 +87,7 @@ impl Change {
             Self::PutUser { name, .. } | Self::KeepOld { name, .. } => {
                 accounts.users.contains_key(name)
             }
-            Self::PutRole(name, _) => accounts.roles.contains_key(name),
+            Self::PutRole { name, .. } => accounts.roles.contains_key(name),
             Self::Enable(_) => !accounts.is_enabled,
             Self::DeleteUser(_) | Self::DeleteRole(_) | Self::Restore { .. } => true,
             _ => false,
@@ -126,7 +131,7 @@ impl Accounts {
         let bytes_max = match change {
             Change::PutUser { .. }
             | Change::KeepOld { .. }
-            | Change::PutRole(..)
+            | Change::PutRole { .. }
             | Change::Restore { .. } => USERS_BYTES_MAX,
             Change::DeleteUser(_) | Change::ShutOut(_) => USERS_BYTES_MAX.midpoint(BYTES_MAX),
             _ => BYTES_MAX,
@@ -180,15 +185,19 @@ impl Accounts {
                 self.keep_old(name, password.as_ref(), *keep, now)?;
             }
             Change::DeleteUser(name) => self.delete_user(name)?,
-            Change::PutRole(name, _) | Change::DeleteRole(name) if name == ROOT => {
-                return Err(conflict("the role root cannot be changed"));
-            }
-            Change::PutRole(name, role) => {
-                check_name(name, "role")?;
-                role.grants.iter().try_for_each(check_grant)?;
-                self.roles.insert(name.clone(), role.clone());
+            Change::PutRole { name, role, expected } => {
+                check_not_root(name)?;
+                // A repetition finds the role that it has stored.
+                let present = self.roles.get(name);
+                if expected.is_some() && present != expected.as_ref() && present != Some(role) {
+                    return Err(conflict(
+                        "the role was changed or removed since it was read: look at the role, and repeat the change",
+                    ));
+                }
+                self.put_role(name, role)?;
             }
             Change::DeleteRole(name) => {
+                check_not_root(name)?;
                 self.roles.remove(name);
                 self.users.values_mut().for_each(|user| user.roles.retain(|role| role != name));
             }
@@ -201,17 +210,17 @@ impl Accounts {
             }
             Change::RotateKeys => self.retire_keys(now, |_| true),
             Change::DeleteKey(id) => drop(self.keys.remove(id)),
-            Change::Restore { accounts, kept } => self.restore(accounts, kept, now)?,
+            Change::Restore { accounts, kept } => self.restore(accounts, kept)?,
             Change::Mirror(source) => self.mirror(source, now)?,
             Change::ShutOut(name) => self.shut_out(name)?,
         }
         Ok(())
     }
 
-    fn restore(&mut self, backup: &Self, kept: &str, now: u64) -> Result<(), Refusal> {
+    fn restore(&mut self, backup: &Self, kept: &str) -> Result<(), Refusal> {
         let own_roles = self.users.get(kept).map_or_default(|user| user.roles.clone());
         for (name, role) in backup.roles.iter().filter(|(name, _)| !own_roles.contains(name)) {
-            self.apply(&Change::PutRole(name.clone(), role.clone()), now)?;
+            self.put_role(name, role)?;
         }
         let stays =
             |own: &Self, name: &str| (name == ROOT || name == kept) && own.users.contains_key(name);
@@ -229,7 +238,7 @@ impl Accounts {
     fn mirror(&mut self, source: &Self, now: u64) -> Result<(), Refusal> {
         self.roles.clear();
         for (name, role) in &source.roles {
-            self.apply(&Change::PutRole(name.clone(), role.clone()), now)?;
+            self.put_role(name, role)?;
         }
         let mut shut_out = std::mem::take(&mut self.shut_out);
         shut_out.retain(|name| source.admits(name));
@@ -268,6 +277,14 @@ impl Accounts {
             self.shut_out.push(name.to_owned());
         }
         self.delete_user(name)
+    }
+
+    fn put_role(&mut self, name: &str, role: &Role) -> Result<(), Refusal> {
+        check_not_root(name)?;
+        check_name(name, "role")?;
+        role.grants.iter().try_for_each(check_grant)?;
+        self.roles.insert(name.to_owned(), role.clone());
+        Ok(())
     }
 
     fn put_user(
@@ -348,7 +365,7 @@ impl fmt::Display for Change {
                 write!(f, "put user {name}{new}, keep the old one for {}", format_duration(*keep))
             }
             Self::DeleteUser(name) | Self::ShutOut(name) => write!(f, "delete user {name}"),
-            Self::PutRole(name, role) => {
+            Self::PutRole { name, role, .. } => {
                 write!(f, "put role {name}")?;
                 for grant in &role.grants {
                     let verbs: Vec<_> = grant.verbs().map(Verb::as_str).collect();
@@ -394,6 +411,10 @@ fn check_name(name: &str, of: &str) -> Result<(), Refusal> {
     Err(invalid(format!(
         "the name of a {of} has 1 to {NAME_BYTES_MAX} bytes, no control characters, and no spaces at its ends"
     )))
+}
+
+fn check_not_root(role: &str) -> Result<(), Refusal> {
+    if role == ROOT { Err(conflict("the role root cannot be changed")) } else { Ok(()) }
 }
 
 fn check_grant(grant: &Grant) -> Result<(), Refusal> {
@@ -447,6 +468,25 @@ mod tests {
             let mirror = copy(&after(&mirror, &Change::ShutOut(name.into())), &with);
             assert!(!mirror.admits(name) && mirror.has_revocations_of(&without, 0));
             assert!(copy(&copy(&mirror, &without), &with).admits(name));
+        }
+    }
+
+    #[test]
+    fn a_change_of_a_role_that_was_read_earlier_undoes_no_revocation() {
+        let role = |prefix: &'static str| Role {
+            grants: vec![Grant::new(Some(prefix.into()), [Verb::Read])],
+        };
+        let put = |new, expected: Option<&'static str>| Change::PutRole {
+            name: "r".into(),
+            role: role(new),
+            expected: expected.map(role),
+        };
+        let read = after(&Accounts::default(), &put("a", None));
+        let revocation = put("a/1", Some("a"));
+        let revoked = after(&read, &revocation);
+        assert_eq!(after(&revoked, &revocation), revoked);
+        for present in [revoked, after(&read, &Change::DeleteRole("r".into()))] {
+            assert_eq!(present.changed(&put("", Some("a")), 0).unwrap_err().code, Code::Conflict);
         }
     }
 

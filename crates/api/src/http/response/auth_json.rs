@@ -46,9 +46,11 @@ pub(crate) fn parse_user(body: &Bytes) -> Result<UserChange, Refusal> {
     Ok(UserChange { password, roles: given.roles, keep_old })
 }
 
-/// Tells `null`, which removes the password, from an omitted member.
-fn present<'de, D: Deserializer<'de>>(given: D) -> Result<Option<Option<String>>, D::Error> {
-    Option::deserialize(given).map(Some)
+/// Tells `null` from an omitted member. It removes a password, and is no condition.
+fn present<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
+    given: D,
+) -> Result<Option<T>, D::Error> {
+    T::deserialize(given).map(Some)
 }
 
 pub(crate) fn parse_password(body: &Bytes) -> Result<Password, Refusal> {
@@ -79,15 +81,22 @@ struct GivenGrant<'a> {
     allow: Vec<Member<'a>>,
 }
 
-pub(crate) fn parse_role(body: &Bytes) -> Result<Role, Refusal> {
+/// The new role, and the role of the condition `if_grants`.
+pub(crate) fn parse_role(body: &Bytes) -> Result<(Role, Option<Role>), Refusal> {
     #[derive(Deserialize)]
     #[serde(deny_unknown_fields)]
     struct Given<'a> {
         #[serde(borrow)]
         grants: Vec<Object<GivenGrant<'a>>>,
+        #[serde(borrow, default, deserialize_with = "present")]
+        if_grants: Option<Vec<Object<GivenGrant<'a>>>>,
     }
 
-    let Object(Given { grants }) = json_body::parse(body, "the body is not a role")?;
+    let Object(Given { grants, if_grants }) = json_body::parse(body, "the body is not a role")?;
+    Ok((role_of(grants)?, if_grants.map(role_of).transpose()?))
+}
+
+fn role_of(grants: Vec<Object<GivenGrant<'_>>>) -> Result<Role, Refusal> {
     let grants = grants.into_iter().map(|Object(given)| parse_grant(given));
     Ok(Role { grants: grants.collect::<Result<_, _>>()? })
 }

@@ -102,7 +102,10 @@ async fn change_with_body<B: Administration>(
 ) -> Result<Change, Refusal> {
     let hash = |password| backend.authenticator().hash(password);
     Ok(match route {
-        AuthRoute::Role(raw) => Change::PutRole(name_of(raw)?, auth_json::parse_role(body)?),
+        AuthRoute::Role(raw) => {
+            let (name, (role, expected)) = (name_of(raw)?, auth_json::parse_role(body)?);
+            Change::PutRole { name, role, expected }
+        }
         AuthRoute::User(raw) => {
             let (name, user) = (name_of(raw)?, auth_json::parse_user(body)?);
             if let Some(keep) = user.keep_old {

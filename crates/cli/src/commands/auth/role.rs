@@ -45,18 +45,22 @@ pub(super) async fn set(name: &str, arguments: &RoleSetArguments) -> Result<Exit
     let (mut grants, connection) = (grants(&arguments.role)?, &arguments.role.connection);
     let mut role = existing(name, connection).await?;
     let others = of_other_kinds(&role.grants, &grants);
+    let replaces = arguments.replace || arguments.role.no_grants;
     if arguments.keep_others {
         grants.extend(others);
-    } else if !(others.is_empty() || arguments.replace || arguments.role.no_grants) {
+    } else if !(others.is_empty() || replaces) {
         // Neither guess is safe: keeping could defeat a revocation, and removing could stop an application.
         let others = Vec::from_iter(others.iter().map(grant_text)).join("; ");
         return Err(Failure::usage(format_args!(
             "role {name:?} also allows {others}. Add --keep-others to keep that, or --replace to remove it. Nothing was changed"
         )));
     }
-    let receipt = connection
-        .ask(async |client| client.change_accounts(AccountChange::PutRole(name, &grants)).await)
-        .await?;
+    // Grants that are written back must not undo a revocation that another operator has made meanwhile.
+    let change = match replaces && !arguments.keep_others {
+        true => AccountChange::PutRole(name, &grants),
+        false => AccountChange::UpdateRole { read: &role, grants: &grants },
+    };
+    let receipt = connection.ask(async |client| client.change_accounts(change).await).await?;
     role.grants = grants;
     let (done, document) = (format!("role {name:?} has only these grants now"), json!(role));
     Ok(receipt::print_with(connection, &done, &receipt, "role", document, &table(&[role])))

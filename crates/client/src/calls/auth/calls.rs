@@ -144,6 +144,10 @@ impl Client {
             AccountChange::PutRole(name, grants) => {
                 put(path("roles", name), json!({ "grants": grants }))
             }
+            AccountChange::UpdateRole { read, grants } => put(
+                path("roles", &read.name),
+                json!({ "grants": grants, "if_grants": read.grants }),
+            ),
             AccountChange::DeleteRole(name) => delete(path("roles", name)),
         };
         self.confirm_auth(call).await

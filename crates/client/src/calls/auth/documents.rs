@@ -237,6 +237,13 @@ pub enum AccountChange<'a> {
     DeleteUser(&'a str),
     /// Creates or replaces the role with this name.
     PutRole(&'a str, &'a [Grant]),
+    /// Replaces the grants of a role, and fails with `conflict` if the role was changed or removed since it was read.
+    UpdateRole {
+        /// The role as it was read.
+        read: &'a Role,
+        /// The new grants.
+        grants: &'a [Grant],
+    },
     /// Removes the role with this name.
     DeleteRole(&'a str),
 }

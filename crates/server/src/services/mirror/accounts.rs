@@ -40,7 +40,7 @@ pub(crate) async fn change(
             | Change::PutUser { .. }
             | Change::KeepOld { .. }
             | Change::DeleteUser(_)
-            | Change::PutRole(..)
+            | Change::PutRole { .. }
             | Change::DeleteRole(_)
             | Change::Restore { .. }
     );

@@ -4,7 +4,10 @@ use std::path::Path;
 use std::sync::mpsc;
 
 use ringfort_testkit::command_line::{Ran, command_in, finish, scripted, scripted_by_request};
+use ringfort_testkit::http::Request;
 use serde_json::{Value, json};
+
+use super::backup::support::{Shell, single};
 
 fn answer(method: &str, path: &str) -> (&'static str, String) {
     let user = json!({"name": "a\n\u{1b}", "roles": ["r"], "has_password": true});
@@ -44,6 +47,7 @@ fn run(endpoint: &str, line: &str) -> Ran {
 #[test]
 fn a_change_sends_only_what_was_given_and_names_unreachable_nodes() {
     let grants = json!([{"prefix": "", "allow": ["read"]}, {"allow": ["auth", "metrics"]}]);
+    let read = json!({"prefix_b64": "/wo=", "allow": ["read"]});
     for (line, body) in [
         ("enable --password-file /dev/stdin", json!({"password": "p"})),
         (
@@ -53,11 +57,14 @@ fn a_change_sends_only_what_was_given_and_names_unreachable_nodes() {
         ("user add jwt:new", json!({})),
         ("user set a --no-roles --token-file /dev/stdin", json!({"roles": []})),
         ("user set a --no-password", json!({"password": null})),
-        ("role set r --read= --all-keys --allow auth,metrics", json!({"grants": grants})),
+        (
+            "role set r --read= --all-keys --allow auth,metrics",
+            json!({"grants": grants, "if_grants": [read]}),
+        ),
         ("role set r --allow auth --replace", json!({"grants": [{"allow": ["auth"]}]})),
         (
             "role set r --allow auth --keep-others",
-            json!({"grants": [{"allow": ["auth"]}, {"prefix_b64": "/wo=", "allow": ["read"]}]}),
+            json!({"grants": [{"allow": ["auth"]}, read], "if_grants": [read]}),
         ),
         ("user remove jwt:new --yes", Value::Null),
     ] {
@@ -107,4 +114,21 @@ fn a_refusal_comes_with_a_hint() {
         let endpoint = scripted(move |_| (status, String::new()));
         run(&endpoint, "kv put k v").exits(3).says(hint);
     }
+}
+
+#[test]
+fn a_role_is_changed_only_while_it_has_the_grants_that_were_read() {
+    let (home, nodes) = (tempfile::tempdir().unwrap(), single());
+    let shell = Shell::new(home.path(), nodes.ports());
+    shell.ok("auth role add r --read a/ --write a/ --allow metrics");
+    let read = shell.ok("auth role show r -o json").json()["grants"].take();
+    let revoked =
+        shell.ok("auth role set r --write a/1 --keep-others -o json").json()["role"].take();
+    for (condition, status) in [(&read, 409), (&Value::Null, 400)] {
+        let body = json!({"grants": read, "if_grants": condition}).to_string();
+        let (target, headers) = ("/v1/auth/roles/r", &[("Content-Type", "application/json")]);
+        let request = Request { method: "PUT", target, headers, body: body.as_bytes() };
+        assert_eq!(shell.http().send(&request).unwrap().status, status);
+    }
+    assert_eq!(shell.ok("auth role show r -o json").json(), revoked);
 }

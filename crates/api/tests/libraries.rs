@@ -98,6 +98,16 @@ fn a_condition_that_is_null_or_empty_is_refused() {
                 assert_eq!(refused.status, 400);
             }
         }
+        let increment = |bound: &str| json!({"op": "increment", "key": "a", bound: null});
+        for (member, body) in [
+            ("checks", json!({"checks": null, "ops": [{"op": "delete", "key": "a"}]})),
+            ("min", json!({"ops": [increment("min")]})),
+            ("max", json!({"ops": [increment("max")]})),
+        ] {
+            let refused = house.post("/v1/txn", &body.to_string()).await;
+            assert!(refused.detail().contains(&format!("{member} is ")), "{body}");
+            assert_eq!(refused.status, 400);
+        }
         for header in
             ["If-Match:", "If-None-Match:", "If-None-Match: \"\"", "If-None-Match: \"null\""]
         {

@@ -1,6 +1,6 @@
 //! The JSON of a batch or a transaction, parsed strictly: a member that is unknown, given twice, or of no use to its operation is
 //! refused, since what a client meant by it would otherwise silently not happen. A member that is `null` is absent, unless it
-//! is a condition.
+//! is a condition. The checks of a transaction and the bounds of an increment are conditions too.
 //!
 //! Texts without escapes are not copied: keys and values are slices of the body.
 
@@ -54,7 +54,10 @@ pub(crate) fn parse(
 pub(crate) fn parse_txn(body: &Bytes, value_bytes_max: usize) -> Result<Vec<Operation>, Refusal> {
     let Object(TxnRequest { checks, ops }) =
         json_body::parse(body, "the body is not a transaction")?;
-    let (checks, ops) = (checks.unwrap_or_default(), ops.unwrap_or_default());
+    let checks = checks.ok_or_else(|| {
+        invalid("checks is null: if you want no checks, leave it out or write []")
+    })?;
+    let ops = ops.unwrap_or_default();
     txn::check_counts(checks.0.len(), ops.0.len())?;
     txn::join(checks.parse(body, value_bytes_max)?, ops.parse(body, value_bytes_max)?)
 }
@@ -71,10 +74,15 @@ struct Request<'a> {
 #[derive(serde::Deserialize)]
 #[serde(deny_unknown_fields)]
 struct TxnRequest<'a> {
-    #[serde(borrow)]
+    /// `None`: the member is `null`.
+    #[serde(borrow, default = "no_checks")]
     checks: Option<Operations<'a, true, TXN_KEYS_MAX>>,
     #[serde(borrow)]
     ops: Option<Operations<'a, false, TXN_KEYS_MAX>>,
+}
+
+fn no_checks<T: Default>() -> Option<T> {
+    T::default().into()
 }
 
 /// A list of operations or checks that is not read further than to `MAX`.
@@ -164,9 +172,9 @@ struct OperationMembers<'a> {
     if_value_b64: Option<Member<'a>>,
     #[serde(borrow)]
     by: Option<Member<'a>>,
-    #[serde(borrow)]
+    #[serde(borrow, default, deserialize_with = "named")]
     min: Option<Member<'a>>,
-    #[serde(borrow)]
+    #[serde(borrow, default, deserialize_with = "named")]
     max: Option<Member<'a>>,
 }
 

@@ -55,5 +55,11 @@ pub(super) fn value(argument: OsString) -> Result<Bytes, Failure> {
             "standard input has more than 32 MiB: no server takes such a value",
         ));
     }
+    // The previous command of a pipe may have failed.
+    if value.is_empty() {
+        return Err(Failure::usage(
+            "standard input is empty. For an empty value, write '' in place of -",
+        ));
+    }
     Ok(value.into())
 }

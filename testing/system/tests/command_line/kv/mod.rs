@@ -320,6 +320,18 @@ fn a_transaction_is_read_from_a_file_as_people_save_it() {
 }
 
 #[test]
+fn empty_standard_input_replaces_no_value() {
+    let target = Target::with(|options| options);
+    target.run(&["kv", "put", "k", "v"]).exits(0);
+    for arguments in
+        [&["kv", "put", "k", "-"][..], &["stream", "add", "s", "-"], &["publish", "c", "-"]]
+    {
+        finish(target.command(arguments), b"").exits(2).says("standard input is empty");
+    }
+    assert_eq!(target.run(&["kv", "get", "k"]).exits(0).text(), "v");
+}
+
+#[test]
 fn standard_input_is_read_up_to_its_limit() {
     let target = Target::with(ServerOptions::with_production_sizes);
     let (put, txn) = (&["kv", "put", "k", "-"][..], &["kv", "txn", "-"][..]);

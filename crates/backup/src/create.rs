@@ -271,7 +271,7 @@ impl Complete<'_> {
     pub(crate) async fn conclude(self, backup: Backup<'_>) -> Result<Made, Error> {
         let Self { calls, mut clock, mut made, file, key, report: mut done } = self;
         let Backup { target, observer, .. } = backup;
-        let is_good = made.lacks_prefix.is_none() && made.partial.is_none();
+        let is_good = made.lacks_prefix.is_none() && made.partial.is_none() && !target.discards();
         let name = place_of(&made.name, made.partial.is_some());
         if let Some(keep) = backup.keep {
             // It must not count among those that stay, nor be chosen for a restore.

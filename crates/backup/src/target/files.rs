@@ -3,8 +3,8 @@
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, BufReader, Read, Seek, Write};
 use std::ops::Range;
-use std::os::fd::OwnedFd;
-use std::os::unix::fs::{DirBuilderExt, FileExt};
+use std::os::fd::{AsFd, OwnedFd};
+use std::os::unix::fs::{DirBuilderExt, FileExt, FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -119,6 +119,13 @@ impl FileSource {
         (self.0, *out) = if is_buffered { read() } else { blocking(read).await }?;
         Ok(())
     }
+}
+
+pub(super) fn is_null_device(stream: impl AsFd) -> bool {
+    let device = |it: fs::Metadata| it.file_type().is_char_device().then(|| it.rdev());
+    let own = stream.as_fd().try_clone_to_owned().and_then(|it| File::from(it).metadata());
+    let own = own.ok().and_then(device);
+    own.is_some() && own == fs::metadata("/dev/null").ok().and_then(device)
 }
 
 pub(super) fn is_pipe(path: &Path) -> bool {

@@ -200,6 +200,11 @@ impl Target {
         }
     }
 
+    /// Whether the bytes that are written are known to be discarded.
+    pub(crate) fn discards(&self) -> bool {
+        matches!(self.store, Store::Standard) && files::is_null_device(io::stdout())
+    }
+
     /// How messages name a file.
     pub(crate) fn name_of(&self, path: &Path) -> String {
         match &self.store {

@@ -285,3 +285,16 @@ fn each_fixture_is_restored_with_all_its_keys() {
         assert_eq!(shell.items(&format!("{name}/")).len(), keys, "{name}");
     }
 }
+
+#[test]
+fn a_backup_to_the_null_device_is_not_the_last_good_one() {
+    let (home, nodes) = (tempfile::tempdir().unwrap(), single());
+    let shell = Shell::new(home.path(), nodes.ports());
+    shell.ok("kv put k v");
+    let discarded = shell.command("backup create -").stdout(std::process::Stdio::null()).status();
+    assert!(discarded.unwrap().success());
+    assert_ne!(shell.run("backup create /dev/null").code, 0);
+    assert!(last_good(&shell).is_null());
+    shell.ok("backup create -");
+    assert!(last_good(&shell).is_object());
+}

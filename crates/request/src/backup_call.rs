@@ -174,6 +174,9 @@ pub struct Remarks {
     /// The remarks, as sentences for an operator to read.
     #[prost(string, repeated, tag = 1)]
     pub lines: Vec<String>,
+    /// The cluster's mirror has not confirmed the users and roles. A remark names the mirror.
+    #[prost(bool, tag = 2)]
+    pub is_mirror_lacking: bool,
 }
 
 /// Asks for a [`Cut`] of all shards. If a shard has no leader, the refusal has [`Cause::NoLeader`](crate::Cause::NoLeader).

@@ -115,13 +115,14 @@ pub(crate) async fn put_controls<B: Administration>(
     let receipt = access
         .audit(change.to_string())
         .end(backend.change_accounts(context, &caller, change).await)?;
-    if !receipt.mirror_lacking.is_empty() {
+    let is_mirror_lacking = !receipt.mirror_lacking.is_empty();
+    if is_mirror_lacking {
         lines.push(format!(
             "the mirror at {} has not confirmed the restored users and roles, and may still allow what they revoke: see `ringfort mirror status` there",
             receipt.mirror_lacking.join(", ")
         ));
     }
-    Ok(Remarks { lines })
+    Ok(Remarks { lines, is_mirror_lacking })
 }
 
 /// Returns a sentence for each quota that does not work as it did at the time of the backup.

@@ -82,6 +82,8 @@ pub struct Restored {
     pub expired: Expired,
     /// What the operator should know about users and settings.
     pub remarks: Vec<String>,
+    /// The cluster's mirror has not confirmed the restored users and roles, and may still allow what they revoke.
+    pub is_mirror_lacking: bool,
     /// Why users, settings or quotas are not restored, although that was asked for.
     pub users_error: Option<Error>,
 }
@@ -307,7 +309,7 @@ impl Prepared<'_> {
             restored.keys = Some(self.load(&mapping, floor).await?);
             if self.plan.with_users {
                 // A refusal must not keep the keys closed.
-                restored.users_error = self.put_controls(&mut restored.remarks).await.err();
+                restored.users_error = self.put_controls(&mut restored).await.err();
             }
             self.claims.enter(&mut self.plan, Stage::Opening).await?;
         }
@@ -317,9 +319,10 @@ impl Prepared<'_> {
     }
 
     /// Restores users, roles, settings and quotas. Fails if the prefix of a quota is left without any quota.
-    async fn put_controls(&self, remarks: &mut Vec<String>) -> Result<(), Error> {
+    async fn put_controls(&self, restored: &mut Restored) -> Result<(), Error> {
         let (calls, wanted) = (&self.claims.calls, &self.verified.manifest.controls);
-        remarks.extend(calls.call(0, wanted.clone()).await?.lines);
+        let remarks = calls.call(0, wanted.clone()).await?;
+        (restored.remarks, restored.is_mirror_lacking) = (remarks.lines, remarks.is_mirror_lacking);
         if wanted.quotas.is_empty() {
             return Ok(());
         }

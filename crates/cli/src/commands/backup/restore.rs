@@ -169,7 +169,9 @@ async fn write(prepared: Prepared<'_>, format: Format, display: &Display) -> Res
         }
         restored.remarks.iter().for_each(|remark| output::say(&format!("note: {remark}")));
     }
-    let Some(error) = restored.users_error else { return Ok(Exit::Done) };
+    let Some(error) = restored.users_error else {
+        return Ok(if restored.is_mirror_lacking { Exit::Unknown } else { Exit::Done });
+    };
     Err(Failure::new(
         Exit::Unknown,
         format_args!(

@@ -80,7 +80,7 @@ fn turning_authentication_on_and_restoring_users_name_a_mirror_that_lacks_the_ch
     let pair = Pair::start(home.path(), &east, &west);
     pair.west.ok("mirror stop");
     let warning = format!("the mirror at {}", pair.to_west.url());
-    pair.east.ok("backup restore b --into copy/ --with-users --yes").says(&warning);
+    pair.east.run("backup restore b --into copy/ --with-users --yes").exits(4).says(&warning);
     std::fs::write(home.path().join("password"), "the password of root").unwrap();
     pair.east.run("auth enable --password-file password").exits(4).says(&warning);
 }

@@ -145,6 +145,7 @@ impl<'a> Input<'a> {
 }
 
 /// Refuses to replace keys with the newest point of a source if the cluster has reported a newer point, which is in another place.
+/// A cluster with backups of its own also refuses the point of another cluster, because the source is then probably the wrong one.
 /// A point that the user has chosen is never refused, and neither is the backup of another cluster that the user has named.
 pub(super) fn refuse_outdated(
     restore: &Restore<'_>,
@@ -160,11 +161,22 @@ pub(super) fn refuse_outdated(
     let (name, newest_ms) = (&cluster.last_backup, cluster.last_backup_unix_ms);
     // The cluster dates a backup by its own clock, so the same point can have two times.
     let doubt_ms = if *name == point.name { point.uncertainty.later_ms } else { 0 };
-    if !restore.replaces
-        || is_chosen
-        || newest_ms <= point.unix_ms.saturating_add(doubt_ms.saturating_mul(2))
-    {
+    if !restore.replaces || is_chosen {
         return Ok(());
+    }
+    if newest_ms <= point.unix_ms.saturating_add(doubt_ms.saturating_mul(2)) {
+        if !is_foreign {
+            return Ok(());
+        }
+        let (source, id) = (repository::location(restore.source), point.cluster_id.escape_debug());
+        let found = format!("the backups in {source} are those of another cluster, {id}");
+        if newest_ms == 0 {
+            (restore.observer)(Event::Warning(found));
+            return Ok(());
+        }
+        return Err(Error::Usage(format!(
+            "{found}, and this cluster has backups of its own. Nothing was changed. To replace its keys with those of the other cluster, add --cluster {id}"
+        )));
     }
     Err(Error::Usage(format!(
         "the newest restore point in {} is of {}, but the cluster's last backup {} is of {}, so --replace would discard writes that a backup has. Nothing was changed. Restore from the place that has the newer backup, which may be the disk of another node. To use the older point, add --point {}",

@@ -69,7 +69,7 @@ fn a_backup_of_a_mirror_lacks_the_range_that_a_restore_has_closed_on_the_primary
         .says("backed up at most");
     assert_eq!(last_good(&mirror), before);
     primary.ok("backup restore good.rfb --resume --yes");
-    primary.ok("backup restore b --replace --partial --yes");
+    primary.ok("backup restore b --replace --partial --yes --at 0s");
     assert_eq!(primary.items("r/").len(), 500);
 }
 

@@ -268,6 +268,23 @@ fn an_older_backup_replaces_keys_only_if_it_is_chosen() {
 }
 
 #[test]
+fn a_newer_backup_of_another_cluster_replaces_keys_only_if_it_is_chosen() {
+    let (home, own, other) = (tempfile::tempdir().unwrap(), single(), single());
+    let [own, other] = [(&own, "own"), (&other, "other")].map(|(nodes, name)| {
+        let shell = Shell::new(home.path(), nodes.ports());
+        shell.ok(&format!("kv put k {name}"));
+        shell.ok(&format!("backup create {name}/"));
+        shell
+    });
+    let plan = other.ok("backup restore other/ --replace --dry-run -o json").json();
+    let choice = format!("--cluster {}", plan["cluster_id"].as_str().unwrap());
+    own.run("backup restore other/ --replace --yes").exits(2).says(&choice);
+    assert_eq!(own.ok("kv get k").text(), "own");
+    own.ok(&format!("backup restore other/ --replace --yes {choice}"));
+    assert_eq!(own.ok("kv get k").text(), "other");
+}
+
+#[test]
 fn a_read_of_an_older_command_or_mirror_is_refused_with_the_upgrade_step() {
     let (home, nodes) = (tempfile::tempdir().unwrap(), cluster(1, |_, options| options));
     let shell = Shell::new(home.path(), nodes.ports());

@@ -9,10 +9,13 @@ use ringfort_import::kv::Destination;
 use ringfort_import::redis::Stored;
 use ringfort_mirror::{Clusters, Lost, lost_writes};
 use ringfort_request::redis::keys::{self, CollectionHead};
-use ringfort_request::{BackupCall, Change, ChangeKind, Code, Refusal};
+use ringfort_request::{
+    BackupCall, BackupRequest, Change, ChangeKind, Code, Controls, ControlsRead, Refusal,
+};
 use ringfort_status::text::counted;
 use serde_json::{Map, Value, json};
 
+use super::lost_controls::Differences;
 use super::site::Site;
 use crate::arguments::mirror::RejoinArguments;
 use crate::commands::backup;
@@ -33,6 +36,13 @@ async fn call(site: &Site<'_>, call: &BackupCall) -> Result<Bytes, Refusal> {
     answer.map_err(|error| {
         Refusal::new(Code::Unavailable, Failure::of_call(&error, Format::Table).into_message())
     })
+}
+
+async fn differences(old: &Site<'_>, new: &Site<'_>) -> Result<Differences, Refusal> {
+    let read = BackupCall { step: Some(ControlsRead {}.into_step()), ..BackupCall::default() };
+    let [old, new] = [call(old, &read).await?, call(new, &read).await?].map(Controls::decode);
+    let found = old.ok().zip(new.ok()).and_then(|(old, new)| Differences::of(&old, &new));
+    found.ok_or_else(|| Refusal::new(Code::Internal, "the users or the quotas are malformed"))
 }
 
 impl Clusters for Both<'_> {
@@ -75,16 +85,23 @@ impl<'a> File<'a> {
                 Refusal::new(Code::Internal, self.destination.unwritable(error).to_string())
             })
         };
-        let saved = lost_writes(&Both(old, new), save).await;
-        saved.map_err(|refusal| {
+        let failed = |refusal: Refusal| {
             Failure::not_done(format_args!(
                 "nothing was deleted; repeat the command: {}",
                 refusal.detail
             ))
-        })?;
+        };
+        lost_writes(&Both(old, new), save).await.map_err(failed)?;
+        let Differences { names, is_overwritten } = differences(old, new).await.map_err(failed)?;
+        if !names.is_empty() {
+            output::say(&format!(
+                "warning: the two clusters differ in {}. The new primary lacks a change or a removal that you made here shortly before the promotion or after it, so repeat such a change there",
+                names.join(", ")
+            ));
+        }
         self.out.flush().map_err(|error| Failure::not_done(self.destination.unwritable(error)))?;
         // The file gets its name last, so that the command can be repeated as it is if the backup fails.
-        if needs_backup && !self.arguments.no_backup {
+        if (needs_backup || is_overwritten) && !self.arguments.no_backup {
             output::say(&back_up(self.arguments).await?);
         }
         self.destination.finish(self.out.get_ref()).map_err(Failure::not_done)?;
@@ -124,11 +141,11 @@ async fn back_up(arguments: &RejoinArguments) -> Result<String, Failure> {
     }
     let key = if made.key_id.is_some() { " --key-file FILE" } else { "" };
     Ok(format!(
-        "backed up this cluster to {location}, which has {ONLY_IN_BACKUP}. To read them, run `ringfort backup restore {location} --prefix PREFIX --into UNUSED{key}` on the new primary. Add --with-expired for keys that have expired by then"
+        "backed up this cluster to {location}, which has {ONLY_IN_BACKUP}. To read them, run `ringfort backup restore {location} --prefix PREFIX --into UNUSED{key}` on the new primary. Add --with-expired for keys that have expired by then, and --with-users for users and quotas"
     ))
 }
 
-const ONLY_IN_BACKUP: &str = "the lost Redis collections and states of job queues";
+const ONLY_IN_BACKUP: &str = "the lost Redis collections, states of job queues, users and quotas";
 
 /// Whether no line can bring this back: a Redis collection, which is stored in a binary form, or the state of a stream besides its messages.
 fn is_only_in_backup(lost: &Lost) -> bool {

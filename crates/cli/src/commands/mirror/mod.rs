@@ -1,6 +1,7 @@
 //! `ringfort mirror`. The clusters carry out a command by themselves, so an interrupted one goes on.
 
 mod lost;
+mod lost_controls;
 mod site;
 
 use std::time::{Duration, Instant};

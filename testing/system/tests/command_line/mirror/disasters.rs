@@ -196,6 +196,28 @@ fn a_rejoin_pairs_with_a_primary_that_has_forgotten_the_old_one() {
 }
 
 #[test]
+fn a_rejoin_names_and_saves_lost_changes_of_users_and_quotas() {
+    let (home, east, west) = (tempfile::tempdir().unwrap(), single(), single());
+    let primary = Shell::new(home.path(), east.ports());
+    for line in ["kv put k v", "auth role add kept --read a/", "auth role add revoked --read s/"] {
+        primary.ok(line);
+    }
+    let pair = Pair::start(home.path(), &east, &west);
+    pair.cut();
+    pair.east.run("auth role remove revoked --yes").exits(4);
+    pair.east.ok("auth user add ada --role kept --no-password");
+    pair.east.ok("quota set shop --prefix shop/ --limit 1GiB");
+    pair.west.ok("mirror promote --accept-loss");
+    pair.mend();
+    pair.east
+        .ok("mirror rejoin --save-lost lost.jsonl")
+        .says(r#"differ in user "ada", role "revoked", quota "shop"."#);
+    pair.west.ok("backup restore lost.jsonl.rfb --into old/ --with-users --yes");
+    pair.west.ok("auth user show ada");
+    assert!(pair.west.ok("quota list").text().contains("shop/"));
+}
+
+#[test]
 fn the_newest_backup_of_a_fenced_primary_has_its_last_writes() {
     let (home, east, west) = (tempfile::tempdir().unwrap(), single(), single());
     let pair = Pair::start(home.path(), &east, &west);

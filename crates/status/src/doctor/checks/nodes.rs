@@ -271,6 +271,8 @@ pub(super) fn not_ready(survey: &Survey) -> Vec<Finding> {
                 (Critical, "wait until the recovered cluster has asked its mirror; `ringfort mirror status` shows the state")
             } else if fails("nodes") {
                 (Critical, "start the nodes, or correct router.nodes, the certificates or the network; the router's log has details")
+            } else if fails("auth") && checks.len() == 1 {
+                (Critical, "the process has no current users and roles: follow the advice in the evidence, or use another endpoint")
             } else {
                 (Critical, "start the nodes that this node cannot reach, or repair the network or the certificates, as the evidence says")
             };

@@ -219,3 +219,21 @@ fn it_works_without_a_majority_and_when_the_first_endpoint_hangs() {
     }
     run(&["doctor", &hanging, "--timeout", "200ms"]).exits(3);
 }
+
+#[test]
+fn a_router_without_a_certificate_is_not_blamed_on_unreachable_nodes() {
+    use super::backup::support::{Shell, single, until};
+
+    let (home, nodes) = (tempfile::tempdir().unwrap(), single());
+    let url = format!("http://127.0.0.1:{}", nodes.ports()[0]);
+    let router = ringfort_testkit::ServerOptions::router(&[url]).start().unwrap();
+    std::fs::write(home.path().join("password"), "the password of root").unwrap();
+    Shell::new(home.path(), nodes.ports()).ok("auth enable --password-file password");
+    let shell = Shell::new(home.path(), vec![nodes.ports()[0], router.port()]);
+    let mut report = String::new();
+    until("the finding about the router", || {
+        report = shell.run("doctor --user root --password-file password -o json").text().to_owned();
+        report.contains("needs a certificate")
+    });
+    assert!(report.contains("no current users") && !report.contains("start the nodes"), "{report}");
+}

@@ -117,6 +117,7 @@ const SLEEPS: &[(&str, &str)] = &[
         "the pause after the kernel refused a connection for want of files",
     ),
     ("crates/server/src/services/redis/sentinels.rs", "the interval of the looks for new nodes"),
+    ("crates/server/src/shell/server.rs", "nothing announces that no former member will call"),
     ("crates/server/src/shell/peers/link.rs", "the wait before another node is dialled again"),
     (
         "crates/server/src/services/redis/commands/sentinel.rs",

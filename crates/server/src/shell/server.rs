@@ -3,6 +3,7 @@
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex, RwLock};
 use std::thread::JoinHandle;
+use std::time::Duration;
 
 use ringfort_cluster::control::{CreatedGroups, IdentityContent};
 use ringfort_listener::certificates::{CertificateMonitor, Certificates};
@@ -148,8 +149,9 @@ impl Server {
         };
         let log_thread = log_thread.start().map_err(no_thread)?;
         write_creations(created, &to_log, &creation_durable)?;
+        let pause = membership.pause_before_serving();
         note_created_groups(&mut disk, &mut membership.identity)?;
-        await_serving(&phase, &workers_done, workers.len())?;
+        await_serving(&phase, &workers_done, workers.len(), pause)?;
         log_addresses(&listeners);
         Ok(Self {
             startup_responder,
@@ -270,14 +272,21 @@ fn await_openings(
 }
 
 /// Lets the workers elect, and then serve. In between it waits for one signal of each, and for the one that says that other nodes were asked
-/// about recoveries.
+/// about recoveries. The node answers other nodes during the `pause`.
 fn await_serving(
     phase: &watch::Sender<Phase>,
     done: &Receiver<()>,
     workers: usize,
+    pause: Option<Duration>,
 ) -> Result<(), StartError> {
     phase.send_replace(Phase::Electing);
     (0..=workers).try_for_each(|_| receive(done))?;
+    if let Some(pause) = pause {
+        tracing::info!(
+            "this node has created a new cluster, and serves after {pause:?} unless an earlier cluster calls it"
+        );
+        std::thread::sleep(pause);
+    }
     phase.send_replace(Phase::Serving);
     Ok(())
 }

@@ -4,10 +4,11 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use ringfort_cluster::control::formation::FormationConfig;
 use ringfort_cluster::control::{
-    FormationRecord, Identity, IdentityContent, InitialGroups, NodeInfo, NodeName,
+    CreatedGroups, FormationRecord, Identity, IdentityContent, InitialGroups, NodeInfo, NodeName,
 };
 use ringfort_listener::certificates::Certificates;
 use ringfort_listener::random;
@@ -46,6 +47,16 @@ impl Membership {
     /// What the node tells other nodes about itself.
     pub(crate) fn own(&self) -> Own {
         own(&self.identity, self.boot, Some(self.record.cluster_id), self.number)
+    }
+
+    /// How long a node that has just founded a cluster alone waits before it serves. The node may have lost its disk, and must not
+    /// acknowledge writes before its former members have called. They dial every two seconds. Other machines cannot dial a loopback address.
+    pub(crate) fn pause_before_serving(&self) -> Option<Duration> {
+        let is_new = self.identity.created_groups != CreatedGroups::All;
+        let is_alone = self.identity.formation.joined.is_none() && self.record.founders.len() == 1;
+        let is_local =
+            self.formation.me.peer.parse().is_ok_and(|it: SocketAddr| it.ip().is_loopback());
+        (is_new && is_alone && !is_local).then_some(Duration::from_secs(4))
     }
 
     /// The groups that the node has held since the cluster was formed. A node that joined later has none.

@@ -149,6 +149,24 @@ fn a_first_node_that_lost_its_disk_stops_and_can_carry_on_or_rejoin() -> Result<
 }
 
 #[test]
+fn a_first_node_that_lost_its_disk_stops_before_it_serves_if_other_machines_can_call_it()
+-> Result<()> {
+    let mut cluster = Cluster::prepare_growing(2, 2, |_, options| options.for_failover())?;
+    (0..2).try_for_each(|node| cluster.start_node(node))?;
+    super::membership::await_placed(&cluster, 2, &[0, 1])?;
+    cluster.kill(0)?;
+    std::fs::remove_dir_all(cluster.node(0).data_dir())?;
+    // A name does not show that the address is a loopback address.
+    let name = format!("localhost:{}", cluster.node(0).peer_port());
+    cluster.node_mut(0).set_options(|options| options.set("listen.advertise_peer", &name));
+    let before = cluster.node(0).log_text().len();
+    is_refused(cluster.node_mut(0), &["second cluster"])?;
+    let log = cluster.node(0).log_text();
+    ensure!(!log[before..].contains("serving clients"), "{log}");
+    Ok(())
+}
+
+#[test]
 fn a_first_node_without_an_id_that_lost_its_disk_stops_and_is_told_whom_to_replace() -> Result<()> {
     let mut cluster = Cluster::prepare_growing(3, 3, |node, options| match node {
         0 => options.for_failover().unset("node.id"),

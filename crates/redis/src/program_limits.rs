@@ -34,6 +34,10 @@ pub struct ProgramLimits {
     pub generation_bytes: usize,
     /// A tree begins a journal after so many changes of elements within one tick.
     pub journal_changes_min: u32,
+    /// A long program defers removals once its writes would take this much memory. A node with little room has a lower limit.
+    pub removal_bytes_max: usize,
+    /// A command that frees at most so many pages always deletes them at once.
+    pub freed_pages_max: usize,
 }
 
 impl Default for ProgramLimits {
@@ -48,6 +52,8 @@ impl Default for ProgramLimits {
             open_bytes: 64 << 20,
             generation_bytes: 4 << 20,
             journal_changes_min: 32,
+            removal_bytes_max: usize::MAX,
+            freed_pages_max: 128,
         }
     }
 }

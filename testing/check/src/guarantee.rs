@@ -1,4 +1,4 @@
-//! The guarantees of watches and streams, by name.
+//! The guarantees of watches, streams and Redis functions, by name.
 
 /// A guarantee, as in the manual.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,6 +25,8 @@ pub enum Guarantee {
     MissedAreCounted,
     /// Retention removes the messages that every group has finished, and no others.
     Retained,
+    /// A function runs no library that was replaced before the call, and none whose load was refused.
+    NewestLibrary,
 }
 
 impl Guarantee {
@@ -43,6 +45,7 @@ impl Guarantee {
             Self::DeliveryLimit => "delivery_limit",
             Self::MissedAreCounted => "missed_are_counted",
             Self::Retained => "retained",
+            Self::NewestLibrary => "newest_library",
         }
     }
 

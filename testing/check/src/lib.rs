@@ -29,7 +29,8 @@
 //!
 //! A key that is incremented repeats its values, so it has other rules: see `counters`.
 //!
-//! What watchers and consumers got is checked apart: see [`check_watches`], [`check_deliveries`] and [`check_jobs`].
+//! What watchers and consumers got is checked apart: see [`check_watches`], [`check_deliveries`] and [`check_jobs`]. [`Library`] checks the
+//! calls of Redis functions.
 //!
 //! # Requirements
 //! No value is put twice on the same key, so each value identifies its put. All times are from one clock. The history contains all
@@ -48,6 +49,7 @@ mod guarantee;
 mod history;
 mod jobs;
 mod joined;
+mod library;
 mod problem;
 mod report;
 mod search;
@@ -65,6 +67,7 @@ pub use event::{Condition, Event, Member, Operation, Outcome};
 pub use guarantee::{Breach, Guarantee};
 pub use history::{HistoryError, read_history, write_history};
 pub use jobs::{Job, JobAction, JobEnds, JobGroup, JobHistory, JobOutcome, JobStep, check_jobs};
+pub use library::Library;
 pub use report::{Report, Rule, Verdict, Violation};
 pub use watches::{Line, Watched, check_watches};
 

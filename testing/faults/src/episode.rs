@@ -6,6 +6,7 @@ use anyhow::{Context, Result};
 use ringfort_testkit::Random;
 
 use crate::backup::Archive;
+use crate::downtime::Witness;
 use crate::faults::{Fault, pick};
 use crate::lasting::GRACE;
 use crate::operator::{await_health, await_mirror};
@@ -59,8 +60,8 @@ impl Episode {
         let operations =
             Vec::from_iter(allowed.iter().copied().filter(|operation| match operation {
                 Fault::RollingRestart => lacks(Fault::KillAll),
-                // A mirror measures its lag with the wall clocks of its nodes.
-                Fault::Switchover => lacks(Fault::ClockJump),
+                // A mirror measures its lag with the wall clocks of its nodes, and only a mirror can be outrun.
+                Fault::Switchover => lacks(Fault::ClockJump) && lacks(Fault::Outrun),
                 other => *other == Fault::Restore,
             }));
         let operation =
@@ -87,6 +88,8 @@ impl Episode {
         {
             await_health(site)?;
         }
+        let judges_downtime = is_patient && self.kinds().eq([Fault::KillAll]);
+        let witness = judges_downtime.then(Witness::set).transpose()?;
         self.operation.inspect(|operation| println!("  {operation:?} meets:"));
         let command = match (self.operation, archive) {
             (Some(Fault::Switchover), _) => Some(operations::switch_over(site)?),
@@ -120,6 +123,7 @@ impl Episode {
                 .context(Violation)?;
         }
         ends.into_iter().rev().try_for_each(|end| end(site))?;
+        witness.map_or(Ok(()), Witness::check)?;
         command.map_or(Ok(()), |finish| finish(site))?;
         // Often the next fault meets a node that is still starting.
         std::thread::sleep(Duration::from_millis(self.random.below(2_000)));

@@ -13,7 +13,7 @@ use crate::closures::Strike;
 use crate::network::Loss;
 use crate::operator::{self, await_listener, eventually, insist};
 use crate::site::{BAD_DISK, ENTRIES, HOSTS, MIRROR, NAMES, NODES, Site};
-use crate::{Violation, lasting, network, pressure};
+use crate::{Violation, downtime, lasting, network, pressure};
 
 /// The exit code of a node whose disk has failed.
 const DISK_FAILED: i32 = 3;
@@ -41,7 +41,10 @@ pub(crate) enum Fault {
     /// A fault of `--lasting` that stays long enough for the cluster to work around it.
     Lasting,
     // The following ones do not begin during another fault.
+    /// All nodes lose their power, and their machines boot again.
     KillAll,
+    /// The mirror is down until the history of one shard has lost its position, and then copies that shard again.
+    Outrun,
     FlippedBits,
     WipedDisk,
     /// The node is drained and removed, and joins again.
@@ -73,6 +76,7 @@ impl Fault {
         match self {
             Self::RollingRestart | Self::Switchover | Self::Restore | Self::Rollback => Vec::new(),
             Self::KillAll | Self::FullMemory => vec![0],
+            Self::Outrun => vec![MIRROR],
             Self::FlippedBits | Self::WipedDisk => vec![BAD_DISK],
             Self::SlowDisk | Self::FailingDisk | Self::FullDisk => NODES.chain([MIRROR]).collect(),
             Self::PauseAndCut
@@ -130,6 +134,7 @@ impl Fault {
             Self::SlowDisk | Self::FailingDisk | Self::ClockJump => self.inject(site, host, random),
             Self::FullDisk => pressure::fill_disk(site, host),
             Self::FullMemory => pressure::fill_memory(site),
+            Self::Outrun => pressure::outrun_mirror(site, random),
             Self::Overload => pressure::overload(site, host),
             Self::Lasting => {
                 await_listener(site, host)?;
@@ -213,7 +218,8 @@ fn cut_power(site: &mut Site) -> Result<End> {
     site.hosts[NODES].iter().try_for_each(|node| node.shim()?.inject(slow))?;
     std::thread::sleep(Duration::from_millis(200));
     site.hosts[NODES].iter_mut().try_for_each(|node| node.signal(Signal::STOP))?;
-    kill(site, NODES)
+    let start = kill(site, NODES)?;
+    downtime::reboot(site.kills).map(|()| start)
 }
 
 /// Whether a node has ended by itself. It may do so only with the code for a failed disk.

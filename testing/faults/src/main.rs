@@ -10,6 +10,7 @@ mod caller;
 mod closures;
 mod contents;
 mod credentials;
+mod downtime;
 mod effects;
 mod episode;
 mod faults;
@@ -88,6 +89,7 @@ fn main() -> ExitCode {
 
 fn run(options: &Options) -> Result<()> {
     network::isolate()?;
+    downtime::prepare()?;
     let seed = options.seed.map_or_else(seed_from_environment, Ok)?;
     println!("seed {seed}");
     let evidence = options.evidence.join(seed.to_string());

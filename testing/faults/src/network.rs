@@ -89,7 +89,7 @@ pub(crate) fn send_single_packets(host: usize) -> Result<()> {
     run(&format!("ip -n host{host} link set wire gso_max_segs 1"))
 }
 
-fn run(line: &str) -> Result<()> {
+pub(crate) fn run(line: &str) -> Result<()> {
     let words = Vec::from_iter(line.split_whitespace());
     let output = Command::new(words[0]).args(&words[1..]).output();
     let output = output.with_context(|| format!("{}: install iproute2 and nftables", words[0]))?;

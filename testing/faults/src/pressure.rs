@@ -1,4 +1,4 @@
-//! The faults that use up a resource: disk space, memory, or the places for requests.
+//! The faults that use up a resource: disk space, memory, the history, or the places for requests.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -6,20 +6,23 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Context, Result, anyhow, ensure};
 use ringfort_testkit::http::{HttpClient, Request};
-use ringfort_testkit::{Process, wait_until};
+use ringfort_testkit::{Process, Random, wait_until};
 use serde_json::json;
 
 use crate::faults::End;
-use crate::operator::{TIMEOUT, eventually};
-use crate::site::{HOSTS, NAMES, NODES, Site};
+use crate::operator::{TIMEOUT, await_mirror, eventually, insist};
+use crate::site::{HOSTS, MIRROR, MIRROR_NODES, NAMES, NODES, Site};
 use crate::{Violation, resources};
 
 /// What a full disk has left. The log of the process is there too.
 const LEFT_BYTES: u64 = 6 << 20;
 /// Twice the number of requests that a router holds.
 const OVERLOADING_CLIENTS: u64 = 128;
+
+/// More than the history of a node holds.
+const OUTRUN_MIB: u64 = 288;
 
 /// Whether a condition holds within a few seconds.
 fn soon(seconds: u64, condition: impl Fn() -> bool) -> bool {
@@ -66,6 +69,29 @@ pub(crate) fn fill_memory(site: &mut Site) -> Result<End> {
         resources::check_peaks(site).context(Violation)?;
         eventually("the load to be deleted", || site.run(HOSTS, "kv del --yes --prefix _bench:"))
             .map(drop)
+    }))
+}
+
+/// Overwrites one key while the mirror is down. A further fault then meets the mirror's new copy of that key's shard.
+pub(crate) fn outrun_mirror(site: &mut Site, random: &mut Random) -> Result<End> {
+    await_mirror(site, MIRROR_NODES)?;
+    let copies = |site: &Site| site.hosts[MIRROR].log_text().matches("recopying").count();
+    let (before, key) = (copies(site), format!("outrun/{}", random.next()));
+    site.kill(MIRROR)?;
+    let (mut http, value) = (site.hosts[NODES.start].client(), vec![b'x'; 1 << 20]);
+    (0..OUTRUN_MIB).try_for_each(|_| {
+        eventually("a put", || {
+            let answer = http.put(&key, &value)?;
+            ensure!(answer.status == 200, "{}", answer.text());
+            Ok(())
+        })
+    })?;
+    site.hosts[MIRROR].spawn()?;
+    Ok(Box::new(move |site| {
+        await_mirror(site, MIRROR_NODES).context("after a new copy").context(Violation)?;
+        let has_copied = copies(site) > before;
+        site.effects.count("a new copy of the mirror", has_copied, 25)?;
+        insist(site, &format!("kv del {key}"))
     }))
 }
 

@@ -27,6 +27,9 @@ pub(crate) type Reply = Result<Vec<String>, Outcome>;
 pub(crate) struct RedisCaller {
     /// The connections that their nodes have ended.
     pub(crate) closures: Vec<Closure>,
+    /// How often a local cache would have been emptied: by a message of the node, or by the end of the connection.
+    pub(crate) invalidations: u64,
+    tracks: bool,
     /// The first one is the node of the connection.
     nodes: Vec<usize>,
     tls: ClientTls,
@@ -45,6 +48,8 @@ impl RedisCaller {
         let (tls, open_at) = (ClientTls::new(Path::new(CA), None)?, Instant::now());
         Ok(Self {
             closures: Vec::new(),
+            invalidations: 0,
+            tracks: false,
             nodes,
             tls,
             user: USER,
@@ -57,6 +62,11 @@ impl RedisCaller {
     /// A caller with all permissions, which stays with one node.
     pub(crate) fn root(node: usize) -> Result<Self> {
         Ok(Self { nodes: vec![node], user: "root", ..Self::new(0, 0)? })
+    }
+
+    /// Has each connection turn on `CLIENT TRACKING`.
+    pub(crate) fn with_tracking(self) -> Self {
+        Self { tracks: true, ..self }
     }
 
     /// Sends one command, whose words are separated by single spaces.
@@ -107,23 +117,25 @@ impl RedisCaller {
         self.connection = RedisClient::connect_to(address, Some(&self.tls), REPLY_TIMEOUT).ok();
         Ok(self.connection.is_some()
             && self.exchange(&[&format!("AUTH {} {PASSWORD}", self.user)])?.is_ok()
-            && self.exchange(&[&format!("SELECT {}", self.database)])?.is_ok())
+            && self.exchange(&[&format!("SELECT {}", self.database)])?.is_ok()
+            && (!self.tracks || self.exchange(&["HELLO 3", "CLIENT TRACKING ON"])?.is_ok()))
     }
 
     fn move_on(&mut self) {
         self.connection = None;
+        self.invalidations += 1;
         self.nodes.rotate_left(1);
     }
 
     fn exchange(&mut self, commands: &[&str]) -> Result<Reply> {
         let (connection, sent) =
             (self.connection.as_mut().context("no connection")?, Instant::now());
-        let awaited =
-            if commands[0].starts_with("EVAL") { Awaited::Script } else { Awaited::Commands };
+        let is_script = ["EVAL", "FCALL", "FUNCTION"].iter().any(|it| commands[0].starts_with(it));
+        let awaited = if is_script { Awaited::Script } else { Awaited::Commands };
         let text = String::from_iter(commands.iter().map(|command| RedisClient::encode(command)));
-        let replies: Result<Vec<String>> = connection
-            .send(&text)
-            .and_then(|()| commands.iter().map(|_| connection.reply()).collect());
+        let replies: Result<Vec<String>> = connection.send(&text).and_then(|()| {
+            commands.iter().map(|_| next_reply(connection, &mut self.invalidations)).collect()
+        });
         let Ok(replies) = replies.inspect_err(|error| self.note_end(awaited, error)) else {
             return Ok(Err(Outcome::Unknown));
         };
@@ -152,6 +164,17 @@ impl RedisCaller {
             let (node, period) = (self.nodes[0], self.open_at..Instant::now());
             self.closures.push(Closure { node, awaited, period, error: error.to_string() });
         }
+    }
+}
+
+/// Counts the invalidations that precede the reply.
+fn next_reply(connection: &mut RedisClient, invalidations: &mut u64) -> Result<String> {
+    loop {
+        let reply = connection.reply()?;
+        if !reply.starts_with(">2 $10 invalidate") {
+            return Ok(reply);
+        }
+        *invalidations += 1;
     }
 }
 

@@ -21,6 +21,11 @@ use crate::site::{ENTRIES, Excuses, MIRROR, MIRROR_NODES, NAMES, NODES, Site};
 use crate::workloads::{Told, Workloads, bank, jobs, keys};
 
 const EPISODES: usize = 8;
+/// What the Redis edits have to cause, and the metric that shows it.
+const REDIS_PATHS: [(&str, &str); 2] = [
+    ("a long program", "ringfort_redis_long_programs_total"),
+    ("a journal", "ringfort_redis_keys_written_back_total"),
+];
 
 /// What outlasts a round.
 pub(crate) struct Campaign {
@@ -103,8 +108,10 @@ impl Campaign {
         self.check_jobs(site, caller, prefix, &mut told).context(Violation)?;
         let contents = Contents::read(site, prefix)?;
         self.check_redis(site, &contents, &told).context(Violation)?;
-        let metric = |node| site.metric(node, &["ringfort_redis_long_programs_total"]);
-        site.effects.count("a long program", NODES.map(metric).any(|runs| runs > 0), 50)?;
+        for (feature, metric) in REDIS_PATHS {
+            let is_used = NODES.into_iter().any(|node| site.metric(node, &[metric]) > 0);
+            site.effects.count(feature, is_used, 50)?;
+        }
         told.tenants.iter().try_for_each(|tenant| tenant.finish(site))?;
         let archive = backup.finish(site, prefix, contents)?;
         archive.check_earlier_point(site, caller, &told.history)?;
@@ -246,7 +253,7 @@ fn compare_copies(site: &Site, caller: &mut Caller) -> Result<()> {
     })
 }
 
-fn broken(Breach { guarantee, what }: Breach) -> anyhow::Error {
+pub(crate) fn broken(Breach { guarantee, what }: Breach) -> anyhow::Error {
     anyhow!("{}: {what}", guarantee.name())
 }
 

@@ -73,6 +73,8 @@ pub(crate) struct Site {
     pub(crate) effects: Effects,
     pub(crate) excuses: Excuses,
     pub(crate) memory_mib: u64,
+    /// The site has begun with an earlier version, and lacks the newest feature level.
+    pub(crate) awaits_upgrade: bool,
     /// The executable for commands.
     pub(crate) executable: PathBuf,
     evidence: PathBuf,
@@ -94,6 +96,7 @@ impl Site {
             effects: Effects::default(),
             excuses: Excuses::default(),
             memory_mib: memory_mib.unwrap_or(AMPLE_MEMORY_MIB),
+            awaits_upgrade: false,
             executable,
             evidence,
             _disks: Vec::new(),

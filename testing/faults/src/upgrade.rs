@@ -21,10 +21,12 @@ pub(crate) fn run(site: &mut Site, campaign: &mut Campaign, old: &Path) -> Resul
     HOSTS.for_each(|host| site.hosts[host].set_options(|options| options.binary(old.to_owned())));
     operator::found(site)?;
     redis::turn_on_events()?;
+    site.awaits_upgrade = true;
     campaign.run(site, None, |site, workloads| {
         site.executable.clone_from(&new);
         upgrade(site, workloads, old, &new)
     })?;
+    site.awaits_upgrade = false;
     let state = site.caller(ENTRIES).list(&listing(FILLED_PREFIX))?;
     let is_intact = |(key, (value, _)): &(&String, &(String, u64))| {
         key.strip_prefix(FILLED_PREFIX) == Some(value)

@@ -32,11 +32,11 @@ const SIGNS: [&str; 2] = ["the history is wrong", "has lost synced records"];
 
 const MUTANTS: [Mutant; 2] = [
     Mutant {
-        name: "reads without a lease",
+        name: "does not confirm its reads",
         edit: Edit {
             file: "crates/raft/src/group/reads.rs",
             right: "by_lease && now < self.lease_until(leader)",
-            wrong: "by_lease || now < self.lease_until(leader)",
+            wrong: "true || by_lease && now < self.lease_until(leader)",
         },
         faults: "reset,partition,pause-and-cut",
     },

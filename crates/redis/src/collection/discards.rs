@@ -20,7 +20,7 @@ use crate::error::Result;
 const FIRST_LIST: u64 = 0xfe << 48;
 const INDEX_DIGITS: usize = 12;
 /// The most pages in one list.
-pub(super) const LIST_LEN: usize = 128;
+const LIST_LEN: usize = 128;
 
 /// Writes the lists of one removal.
 pub(super) struct Discards {

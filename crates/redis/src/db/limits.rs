@@ -40,7 +40,9 @@ impl Db<'_> {
     pub(crate) fn defers_removal(&self, bytes: usize) -> bool {
         self.may_defer_removals()
             && self.buffer.memory_bytes() + bytes
-                >= (self.program_bytes_max() / 16).min(self.leader.spare_bytes / 4)
+                >= (self.program_bytes_max() / 16)
+                    .min(self.leader.spare_bytes / 4)
+                    .min(self.leader.limits.removal_bytes_max)
     }
 
     /// Counts work, in estimated nanoseconds of a release build. Reads and writes count by themselves. A long program may pause here.

@@ -86,6 +86,16 @@ pub enum JobAction {
     Ack,
     Retry,
     Discard,
+    /// A discard with the condition that the message is delayed, so that no consumer has claimed it.
+    Cancel,
+    /// A discard with the condition that the message is waiting or dead, so that it has no lease.
+    DiscardFailed,
+}
+
+impl JobAction {
+    fn without_condition(self) -> Self {
+        if matches!(self, Self::Cancel | Self::DiscardFailed) { Self::Discard } else { self }
+    }
 }
 
 /// The answer to a [`JobStep`].
@@ -209,7 +219,7 @@ impl Life<'_> {
         for &(claim, number) in &claims {
             self.check_delivery(claim, number)?;
         }
-        let mut retries = self.possible(JobAction::Retry);
+        let mut retries = self.possible(JobAction::Retry).count();
         for (&(one, number), &(next, next_number)) in claims.iter().zip(claims.iter().skip(1)) {
             let is_acknowledged = self.accepted(JobAction::Ack).any(|ack| ack.claim == one.claim);
             if one.claim == next.claim || is_acknowledged {
@@ -244,10 +254,15 @@ impl Life<'_> {
             return Guarantee::Leased.broken("is delivered after it was discarded".into());
         }
         let lease_end_us = self.lease_end(claim);
+        let mut discards = self.accepted(JobAction::Discard);
+        if discards.any(|discard| discard.action == JobAction::Cancel) {
+            return Guarantee::Leased.broken("is cancelled, although it was claimed".into());
+        }
         let is_wronged = self
             .steps_of(claim)
             .any(|step| step.outcome == JobOutcome::Refused && step.returned_us < lease_end_us);
-        if is_wronged && self.possible(JobAction::Discard) == 0 {
+        let mut discards = self.possible(JobAction::Discard);
+        if is_wronged && discards.all(|discard| discard.action != JobAction::Discard) {
             return Guarantee::Leased.broken("has a valid receipt that is refused".into());
         }
         Ok(())
@@ -300,7 +315,8 @@ impl Life<'_> {
         let may_precede_group =
             !was_claimed && (id < *group.start.end() || is_gone && id <= group.created_at_id);
         let may_be_lost = is_gone && self.history.may_lose(id, self.job);
-        let may_be_finished = self.possible(JobAction::Ack) + self.possible(JobAction::Discard) > 0;
+        let may_be_finished =
+            self.possible(JobAction::Ack).chain(self.possible(JobAction::Discard)).next().is_some();
         match (may_precede_group, may_be_lost, may_be_finished) {
             (true, ..) | (_, true, true) => Ok(End::PerhapsMissed),
             (_, true, false) => Ok(End::Missed),
@@ -339,14 +355,16 @@ impl Life<'_> {
     }
 
     fn accepted(&self, action: JobAction) -> impl Iterator<Item = &JobStep> {
-        let steps = self.steps.iter();
-        steps.filter(move |step| step.action == action && step.outcome == JobOutcome::Accepted)
+        self.possible(action).filter(|step| step.outcome == JobOutcome::Accepted)
     }
 
-    /// How many steps of a kind may have taken effect.
-    fn possible(&self, action: JobAction) -> usize {
+    /// The steps of a kind that may have taken effect, with or without a condition.
+    fn possible(&self, action: JobAction) -> impl Iterator<Item = &JobStep> {
         let may_apply =
             |step: &&JobStep| matches!(step.outcome, JobOutcome::Accepted | JobOutcome::Unknown);
-        self.steps.iter().filter(|step| step.action == action).filter(may_apply).count()
+        self.steps
+            .iter()
+            .filter(move |step| step.action.without_condition() == action)
+            .filter(may_apply)
     }
 }

@@ -1,4 +1,4 @@
-use super::JobAction::{Ack, Discard, Extend, Release, Retry};
+use super::JobAction::{Ack, Cancel, Discard, DiscardFailed, Extend, Release, Retry};
 use super::JobOutcome::{Accepted, Refused, Unknown};
 use super::*;
 
@@ -64,6 +64,14 @@ fn each_wrong_delivery_is_named() {
         (&[first, step(20, 10, Ack, Refused)], Some(Guarantee::Leased)),
         (&[first, ack(10), claim(900, 2)], Some(Guarantee::Leased)),
         (&[first, step(20, 0, Discard, Accepted), claim(900, 2)], Some(Guarantee::Leased)),
+        (&[step(5, 0, Cancel, Accepted)], None),
+        (&[first, step(900, 0, Cancel, Accepted)], Some(Guarantee::Leased)),
+        (&[first, step(900, 0, DiscardFailed, Accepted)], None),
+        (&[first, step(15, 0, Discard, Accepted), step(20, 10, Ack, Refused)], None),
+        (
+            &[first, step(15, 0, DiscardFailed, Accepted), step(20, 10, Ack, Refused)],
+            Some(Guarantee::Leased),
+        ),
         (&[claim(10, 3), ack(10)], Some(Guarantee::DeliveryLimit)),
         (&[claim(10, 2), claim(900, 1), ack(900)], Some(Guarantee::DeliveryLimit)),
         (&[claim(10, 2), retry, claim(900, 1), ack(900)], None),

@@ -80,21 +80,25 @@ pub(crate) fn consume(caller: &mut Caller, prefix: &str, steps: &mut Vec<JobStep
     act(caller, prefix, JobAction::Release { delay_ms: Some(DELAY_MS) }, &failed, steps)
 }
 
-/// Now and then retries or discards the oldest dead message.
+/// Now and then retries or discards the oldest dead message, or cancels the first delayed message.
 pub(crate) fn administer(
     caller: &mut Caller,
     prefix: &str,
+    has_conditions: bool,
     steps: &mut Vec<JobStep>,
 ) -> Result<()> {
     if !caller.random.percent(3) {
         return Ok(());
     }
-    let Ok(answer) = caller.get(&format!("{}/dead?limit=1", group(prefix)))? else { return Ok(()) };
-    let action = match caller.random.below(20) {
-        0 => JobAction::Retry,
-        1 => JobAction::Discard,
-        _ => return Ok(()),
+    let (state, action) = match caller.random.below(20) {
+        0 => ("dead", Some(JobAction::Retry)),
+        1 => ("dead", Some(JobAction::Discard)),
+        2 if has_conditions => ("dead", Some(JobAction::DiscardFailed)),
+        3..8 if has_conditions => ("delayed", Some(JobAction::Cancel)),
+        _ => ("dead", None),
     };
+    let listed = caller.get(&format!("{}/{state}?limit=1", group(prefix)))?;
+    let (Ok(answer), Some(action)) = (listed, action) else { return Ok(()) };
     let oldest = Vec::from_iter(answer.json()["items"][0]["id"].as_u64().map(|id| (id, 0)));
     act(caller, prefix, action, &oldest, steps)
 }
@@ -128,7 +132,7 @@ fn act(
         return Ok(());
     }
     let receipts = Vec::from_iter(messages.iter().map(|(id, claim)| format!("{id}-{claim}")));
-    let ids = json!({"ids": Vec::from_iter(messages.iter().map(|(id, _)| id))});
+    let ids = Vec::from_iter(messages.iter().map(|(id, _)| id));
     let (route, body) = match action {
         JobAction::Extend { lease_ms } => {
             ("extend", json!({"receipts": receipts, "lease": format!("{lease_ms}ms")}))
@@ -138,8 +142,10 @@ fn act(
             json!({"receipts": receipts, "delay": delay_ms.map(|ms| format!("{ms}ms"))}),
         ),
         JobAction::Ack => ("ack", json!({"receipts": receipts})),
-        JobAction::Retry => ("retry", ids),
-        JobAction::Discard => ("discard", ids),
+        JobAction::Retry => ("retry", json!({"ids": ids})),
+        JobAction::Discard => ("discard", json!({"ids": ids})),
+        JobAction::Cancel => ("discard", json!({"ids": ids, "if_state": "delayed"})),
+        JobAction::DiscardFailed => ("discard", json!({"ids": ids, "if_state": "dead"})),
         JobAction::Claim { .. } => bail!("a claim names no messages"),
     };
     let sent_us = caller.now_us();

@@ -175,7 +175,7 @@ pub(crate) fn read_stale(caller: &mut Caller, prefix: &str) -> Result<()> {
 
 /// Now and then writes a key through any host, and then reads the key through one node.
 ///
-/// A deposed leader that answered without a lease would return the earlier value. It would do so for less than an election timeout, so
+/// A deposed leader that answered without a confirmation would return the earlier value. It would do so for less than an election timeout, so
 /// the `reader` must not wait long for the shards that other nodes lead.
 pub(crate) fn read_own_write(reader: &mut Caller, writer: &mut Caller, prefix: &str) -> Result<()> {
     if !reader.random.percent(20) {

@@ -1,11 +1,14 @@
 //! The clients of a round, each on its own thread. Plain reads, writes and batches come from the testkit's load.
 
 pub(crate) mod bank;
+mod fields;
+mod functions;
 pub(crate) mod groups;
 pub(crate) mod jobs;
 pub(crate) mod keys;
 pub(crate) mod redis;
 pub(crate) mod tenants;
+mod tracking;
 pub(crate) mod watcher;
 
 use std::ops::Range;
@@ -19,7 +22,10 @@ use ringfort_check::{Event, Job, JobStep};
 use ringfort_testkit::load::{Load, LoadOptions, Recorder};
 use ringfort_testkit::{Random, wait_until};
 
+use self::fields::Fields;
+use self::functions::Functions;
 use self::tenants::{QUOTAS, Tenant};
+use self::tracking::Cacher;
 use self::watcher::Watcher;
 use crate::caller::Caller;
 use crate::contents::{RESTORED, database_of};
@@ -27,6 +33,8 @@ use crate::operator::TIMEOUT;
 use crate::redis_caller::RedisCaller;
 use crate::site::{ENTRIES, HOSTS, MIRROR_NODES, NODES, Site};
 
+/// A Redis database that belongs to no round and no tenant.
+pub(crate) const SHARED_DATABASE: u64 = tenants::DATABASE + 1;
 const ROUND_MAX: Duration = Duration::from_secs(3600);
 /// The clients of the load have the numbers below.
 const FIRST_CALLER: u32 = 100;
@@ -56,6 +64,7 @@ pub(crate) struct Workloads {
 }
 
 impl Workloads {
+    /// Leaves out the newest features while the site has yet to be upgraded.
     pub(crate) fn start(site: &Site, prefix: &str, random: Random) -> Result<Self> {
         let mut all = Self::start_plain(site, prefix, random)?;
         all.start_keys(site);
@@ -63,6 +72,9 @@ impl Workloads {
         all.start_redis(site)?;
         all.start_group(site)?;
         all.start_tenants(site)?;
+        if !site.awaits_upgrade {
+            all.start_newest_redis(site)?;
+        }
         Ok(all)
     }
 
@@ -123,8 +135,9 @@ impl Workloads {
 
     fn start_jobs(&mut self, site: &Site) -> Result<()> {
         jobs::configure(&mut site.caller(ENTRIES), &self.prefix)?;
-        self.spawn(site, HOSTS, |caller, prefix, told| {
-            jobs::administer(caller, prefix, &mut told.job_steps)
+        let has_conditions = !site.awaits_upgrade;
+        self.spawn(site, HOSTS, move |caller, prefix, told| {
+            jobs::administer(caller, prefix, has_conditions, &mut told.job_steps)
         });
         self.spawn(site, HOSTS, |caller, prefix, told| {
             jobs::produce(caller, prefix, &mut told.jobs)
@@ -156,6 +169,26 @@ impl Workloads {
         })
     }
 
+    /// Starts the clients of functions, tracking and expiring fields.
+    fn start_newest_redis(&mut self, site: &Site) -> Result<()> {
+        let (database, functions) = (database_of(&self.prefix), Functions::default());
+        let (mut caller, mut redis) = (self.caller(site, HOSTS), RedisCaller::new(database, 0)?);
+        wait_until("a library", TIMEOUT, || functions.load(&mut caller, &mut redis))?;
+        for (place, loads_percent) in [((database, 1), 2), ((SHARED_DATABASE, 3), 0)] {
+            let functions = functions.clone();
+            self.spawn_redis(site, place, move |caller, redis, _| {
+                match caller.random.percent(loads_percent) {
+                    true => functions.load(caller, redis).map(drop),
+                    false => functions.call(caller, redis),
+                }
+            })?;
+        }
+        let mut cacher = Cacher::new(RedisCaller::new(database, 2)?);
+        self.spawn_redis(site, (database, 0), move |caller, redis, _| cacher.step(caller, redis))?;
+        let mut fields = Fields::default();
+        self.spawn_redis(site, (database, 4), move |caller, redis, _| fields.step(caller, redis))
+    }
+
     fn start_group(&mut self, site: &Site) -> Result<()> {
         let database = database_of(&self.prefix);
         groups::create(&mut RedisCaller::new(database, 0)?)?;
@@ -184,7 +217,7 @@ impl Workloads {
         &mut self,
         site: &Site,
         (database, node): (u64, usize),
-        step: impl Fn(&mut Caller, &mut RedisCaller, &mut Told) -> Result<()> + Send + 'static,
+        mut step: impl FnMut(&mut Caller, &mut RedisCaller, &mut Told) -> Result<()> + Send + 'static,
     ) -> Result<()> {
         let mut redis = RedisCaller::new(database, node)?;
         self.spawn(site, HOSTS, move |caller, _, told| {

@@ -84,7 +84,7 @@ fn commands_of(id: u64) -> Vec<String> {
     let mut commands = vec![
         format!("RPUSH journal {id}"),
         format!("RPUSH queue {id}"),
-        format!("HSET hash {member} {id}"),
+        format!("HSET hash{}", String::from_iter(fields_of(id).map(|it| format!(" {it} {id}")))),
         format!("SADD set {member}"),
         format!("SREM set {other}"),
         format!("ZINCRBY ranks 1 {member}"),
@@ -96,6 +96,11 @@ fn commands_of(id: u64) -> Vec<String> {
     commands.extend(counts(id).then(|| format!("COUNT {STEPS}")));
     commands.extend(fills(id).then(|| format!("FILL {FILLED_KEYS} {id}")));
     commands
+}
+
+/// Some edits change so many fields that the leader logs the next changes of the hash in a journal of that collection.
+fn fields_of(id: u64) -> impl Iterator<Item = u64> {
+    (0..if id % 20 == 3 { 40 } else { 1 }).map(move |step| (id + 9 * step) % MEMBERS)
 }
 
 fn counts(id: u64) -> bool {
@@ -237,7 +242,7 @@ fn replay(journal: &[u64]) -> [Vec<String>; 6] {
     let (mut set, mut scores) = (BTreeSet::new(), BTreeMap::<String, u64>::new());
     for &id in journal {
         let member = (id % MEMBERS).to_string();
-        hash.insert(member.clone(), id);
+        hash.extend(fields_of(id).map(|field| (field.to_string(), id)));
         set.insert(member.clone());
         set.remove(&((id * 7 + 1) % MEMBERS).to_string());
         *scores.entry(member).or_default() += 1;

@@ -85,7 +85,7 @@ struct Arguments {
     #[arg(long, conflicts_with = "lasting")]
     stopped_clocks: bool,
     /// All nodes go down together, and wall clocks step or are wrong
-    #[arg(long, conflicts_with_all = ["counters", "redis", "quotas", "lasting"])]
+    #[arg(long, conflicts_with_all = ["lasting"])]
     clocks: bool,
     /// One or two faults stay, and the status and the liveness are checked meanwhile
     #[arg(long, conflicts_with_all = ["on_disk", "outages", "counters", "sites", "redis", "quotas", "full"])]

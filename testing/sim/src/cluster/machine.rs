@@ -62,7 +62,7 @@ pub(super) struct Machine {
     pub(super) jobs: Vec<(JobLane, Monotonic)>,
     /// By thread number, whether its next turn is scheduled.
     pub(super) planned: Vec<bool>,
-    /// When the log's timer is scheduled to fire.
+    /// When the process's timer is scheduled to fire.
     pub(super) timer: Option<u64>,
     /// The latest writes to the log since the start, oldest first.
     log_writes: VecDeque<Place>,
@@ -163,13 +163,13 @@ impl Machine {
     }
 
     /// Whether a thread needs a turn to be scheduled now. Marks it as scheduled.
-    pub(super) fn needs_turn(&mut self, thread: Thread) -> bool {
+    pub(super) fn needs_turn(&mut self, thread: Thread, time: u64) -> bool {
         let Some(process) = &self.process else { return false };
         let planned = &mut self.planned[thread.number()];
         let needed = !self.paused
             && !self.impairments.hangs(thread)
             && !*planned
-            && process.wants_turn(thread);
+            && process.wants_turn(thread, self.clock.at(time));
         *planned |= needed;
         needed
     }

@@ -42,6 +42,8 @@ pub(super) struct Mix {
     pub(super) limits: WorkerLimits,
     /// The interval between two ticks of a worker.
     pub(super) tick: u64,
+    /// A worker takes a turn at the time that its driver asks for, and may pause for a sync. Otherwise it waits for its tick.
+    pub(super) has_alarms: bool,
     /// The typical latency of a frame.
     pub(super) latency: u64,
     /// What a frame takes in addition between the sites 0 and 1, 0 and 2, and 1 and 2.
@@ -113,6 +115,7 @@ impl Mix {
             along_bytes_max: 32 << 10,
             limits: WorkerLimits::default(),
             tick: 20 * MILLI,
+            has_alarms: false,
             latency: [50_000, 200_000, MILLI, 5 * MILLI][random.index(4)],
             sync: [100_000, 500_000, 2 * MILLI, 8 * MILLI][random.index(4)],
             site_delays: [0; 3],

@@ -21,7 +21,7 @@
 //!   drift within the bound that leases allow for. It goes on while its process is paused, except in most pauses of
 //!   runs with `read_index` ([`stopped_clocks`]). Wall clocks are exact, unless [`blackouts`] step them.
 //! - A process consists of threads. The seed chooses which thread takes the next turn, so log and workers interleave as
-//!   on a real machine.
+//!   on a real machine. With Redis clients, counters or quotas, the workers of three seeds in four also have the server's alarms and pauses.
 //! - A cluster starts from the record that its formation leaves. The catalog is a group like the others. Its changes
 //!   reach other nodes in frames and other workers through inboxes, so nodes and workers hold different maps for a
 //!   while.
@@ -258,6 +258,8 @@ impl Run {
         let mut random = Random::new(options.seed);
         let mut mix = Mix::choose(&mut random);
         Stops::prepare(&options, &mut mix);
+        mix.has_alarms =
+            (options.redis || options.counters || options.quotas) && options.seed % 4 != 1;
         let mut buggify = Buggify::choose(options.seed);
         buggify.lower(&mut mix);
         if options.mutant == Some(Mutant::Drift) {
@@ -422,7 +424,7 @@ impl Run {
         match event {
             Event::Turn { node, boot, thread } => self.turn(node, boot, thread)?,
             Event::Tick { node, boot } => self.tick(node, boot),
-            Event::LogTimer { node, boot } => self.ring_log_timer(node, boot),
+            Event::Timer { node, boot } => self.ring_timer(node, boot),
             Event::Disk { node, boot, lane } => self.complete_disk(node, boot, lane)?,
             Event::Late { node, boot, lane, completion } => {
                 self.hear_late(node, boot, lane, completion)?;

@@ -228,6 +228,7 @@ pub fn mutants() -> Vec<(&'static str, Mutant)> {
         ("a job ignores its backoff", Mutant::Queue(QueueDefect::BackoffIgnored)),
         ("a job is missed and not counted", Mutant::Queue(QueueDefect::MissedNotCounted)),
         ("a job is removed while it is dead", Mutant::Queue(QueueDefect::DeadRemoved)),
+        ("a job is discarded in any state", Mutant::Queue(QueueDefect::ConditionIgnored)),
     ];
     others
         .into_iter()

@@ -7,6 +7,7 @@
 //!                                 └──────── durable, flush requests ─────────┘
 //! ```
 
+mod alarms;
 pub(super) mod catalog_file;
 mod inputs;
 mod intake;
@@ -100,6 +101,7 @@ pub(super) struct NodeOptions {
     pub(super) seed: u64,
     /// Counts the starts of the machine.
     pub(super) machine_boot: u64,
+    pub(super) has_alarms: bool,
     pub(super) mutant: Option<Mutant>,
 }
 
@@ -202,6 +204,10 @@ pub(super) struct Outputs {
     pub(super) violation: Option<Violation>,
     /// A pass of eviction waits for a measurement.
     pub(super) wants_measurement: bool,
+    /// The worker has passed writes to the log.
+    has_submitted: bool,
+    /// Nothing but its alarm has begun the worker's turn.
+    pub(super) is_by_alarm: bool,
     /// How many inputs the turn took, and how many it left.
     pub(super) taken: (usize, usize),
 }
@@ -214,6 +220,7 @@ pub(super) struct ClusterNode {
     /// The first one has the member.
     drivers: Vec<Driver>,
     inboxes: Vec<Vec<WorkerInput>>,
+    alarms: Vec<alarms::Alarm>,
     /// The start found a copy of the catalog.
     pub(super) had_catalog_file: bool,
     pub(super) maps_spread: u64,
@@ -333,6 +340,7 @@ impl ClusterNode {
             options,
             log,
             log_inbox: Vec::new(),
+            alarms: vec![alarms::Alarm::default(); drivers.len()],
             drivers,
             inboxes,
             had_catalog_file,
@@ -362,18 +370,6 @@ impl ClusterNode {
 
     pub(super) fn threads(&self) -> impl Iterator<Item = Thread> + use<> {
         std::iter::once(Thread::Log).chain((0..self.drivers.len()).map(Thread::Worker))
-    }
-
-    /// Whether a thread has work.
-    pub(super) fn wants_turn(&self, thread: Thread) -> bool {
-        match thread {
-            Thread::Log => !self.log_inbox.is_empty(),
-            // As in the server, nothing is served before the creation of the groups is durable.
-            Thread::Worker(worker) => {
-                self.has_groups
-                    && (!self.inboxes[worker].is_empty() || self.drivers[worker].has_work())
-            }
-        }
     }
 
     /// Whether a replica has a lock, or the record of a commit.

@@ -29,8 +29,8 @@ pub(super) enum Event {
         node: usize,
         boot: u64,
     },
-    /// The log's timer fires.
-    LogTimer {
+    /// The log's timer fires, or a worker's alarm rings.
+    Timer {
         node: usize,
         boot: u64,
     },
@@ -118,7 +118,7 @@ impl Event {
         match self {
             Self::Turn { node, thread, .. } => mark(1, *node, thread.number()),
             Self::Tick { node, .. } => mark(2, *node, 0),
-            Self::LogTimer { node, .. } => mark(3, *node, 0),
+            Self::Timer { node, .. } => mark(3, *node, 0),
             Self::Disk { node, lane, .. } => mark(4, *node, usize::from(*lane == Lane::Log)),
             Self::Job { node, worker, .. } => mark(17, *node, *worker),
             Self::JobDone { node, worker, .. } => mark(18, *node, *worker),

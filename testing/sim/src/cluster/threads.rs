@@ -90,6 +90,7 @@ impl Run {
             snapshot_bytes_per_second: mix.snapshot_bytes_per_second,
             seed: self.random.next_u64(),
             machine_boot: self.machines[node].power_losses,
+            has_alarms: mix.has_alarms,
             mutant,
         }
     }
@@ -193,7 +194,7 @@ impl Run {
         let machine = &mut self.machines[node];
         let Some(process) = &machine.process else { return };
         for thread in process.threads() {
-            if self.machines[node].needs_turn(thread) {
+            if self.machines[node].needs_turn(thread, self.now) {
                 let late = !self.healed && self.chance(self.mix.late_turns);
                 let wait = match late {
                     true => about(&mut self.random, 20 * MILLI),
@@ -204,21 +205,21 @@ impl Run {
                 self.queue.push(at, Event::Turn { node, boot, thread });
             }
         }
-        self.plan_log_timer(node);
+        self.plan_timer(node);
     }
 
-    fn plan_log_timer(&mut self, node: usize) {
+    fn plan_timer(&mut self, node: usize) {
         let machine = &mut self.machines[node];
-        let due = machine.process.as_ref().and_then(ClusterNode::log_timer);
+        let due = machine.process.as_ref().and_then(|it| it.timer(machine.clock.at(self.now)));
         let Some(at) = due.map(|due| machine.clock.when(due).max(self.now + 1)) else { return };
         if machine.timer.is_none_or(|planned| planned > at) {
             machine.timer = Some(at);
             let boot = machine.boot;
-            self.queue.push(at, Event::LogTimer { node, boot });
+            self.queue.push(at, Event::Timer { node, boot });
         }
     }
 
-    pub(super) fn ring_log_timer(&mut self, node: usize, boot: u64) {
+    pub(super) fn ring_timer(&mut self, node: usize, boot: u64) {
         let machine = &mut self.machines[node];
         if machine.boot != boot || machine.timer.is_none_or(|planned| planned > self.now) {
             return;
@@ -227,7 +228,7 @@ impl Run {
         if machine.paused {
             let at = self.now + self.mix.tick;
             machine.timer = Some(at);
-            self.queue.push(at, Event::LogTimer { node, boot });
+            self.queue.push(at, Event::Timer { node, boot });
         } else if let Some(process) = &mut machine.process {
             process.handle_log_timer();
             self.plan_turns(node);
@@ -316,6 +317,7 @@ impl Run {
             }
         }
         self.count_intake(intake, out.taken.0, out.taken.1);
+        self.totals.add(Count::Alarms, out.is_by_alarm.into());
         self.note_commits(node);
         if let Err(stopped) = result {
             return self.stopped(node, &stopped);

@@ -5,7 +5,7 @@ use ringfort_request::redis::keys::Pages;
 
 use super::Pager;
 use crate::buffer::EFFECT_BYTES;
-use crate::collection::discards::{Discards, LIST_LEN};
+use crate::collection::discards::Discards;
 use crate::collection::fetching::fetching_in_any_order;
 use crate::collection::journal::{DESCRIPTOR, Journal};
 use crate::collection::page::Child;
@@ -118,7 +118,9 @@ impl Pager {
     /// Deletes the freed pages, writes others, and corrects the size in `pages`.
     fn write(&mut self, db: &mut Db<'_>, pages: &mut Pages, writes: Writes) -> Result<()> {
         let mut freed = std::mem::take(&mut self.command.freed);
-        if freed.len() > LIST_LEN && db.defers_removal(EFFECT_BYTES * freed.len()) {
+        if freed.len() > db.leader.limits.freed_pages_max
+            && db.defers_removal(EFFECT_BYTES * freed.len())
+        {
             let mut discards = Discards::new(db, pages.id)?;
             fetching_in_any_order(db, long::paced(std::mem::take(&mut freed)), |db, number| {
                 pages.bytes = pages.bytes.saturating_sub(discards.add(db, *number)?);

@@ -1,11 +1,11 @@
-//! Creates the groups one after the other, retries and discards messages, changes the retention, and trims. At the end it runs the audit.
+//! Creates the groups one after the other, retries and discards messages with and without conditions, changes the retention, and trims. At the end it runs the audit.
 
 use std::collections::BTreeMap;
 
 use ringfort_check::JobGroup;
 use ringfort_request::{
-    Configured, ConsumeStep, GroupListing, GroupPage, GroupSettings, MessageIds, StreamAnswer,
-    StreamPart, Trim, Trimmed,
+    Configured, ConsumeStep, GroupListing, GroupPage, GroupSettings, MessageIds, MessageState,
+    SettleIf, StreamAnswer, StreamPart, Trim, Trimmed,
 };
 use ringfort_sim_random::Random;
 
@@ -14,6 +14,9 @@ use super::call::{Call, Task};
 use super::scene::Scene;
 use super::{GROUPS, Next, Role};
 use crate::cluster::mix::{MILLI, about};
+
+const CONDITIONS: [MessageState; 4] =
+    [MessageState::Delayed, MessageState::Pending, MessageState::Waiting, MessageState::Dead];
 
 #[derive(Debug)]
 pub(super) struct Admin {
@@ -63,8 +66,11 @@ impl Admin {
         if !self.listed.1.is_empty() {
             let mut ids = self.listed.1.split_off(0);
             ids.drain(..ids.len().saturating_sub(1 + random.index(3)));
-            let step = if random.one_in(4) { ConsumeStep::Discard } else { ConsumeStep::Retry };
-            return Task::Step(Some(self.listed.0), step(MessageIds { ids }));
+            let is_retry = !random.one_in(4);
+            return Task::Step(
+                Some(self.listed.0),
+                settle(scene, is_retry, ids, MessageState::Dead),
+            );
         }
         let group = random.index(history.groups.len());
         let recent = scene.appended.saturating_sub(random.below(12));
@@ -78,9 +84,10 @@ impl Admin {
                 history.trimmed_before = history.trimmed_before.max(recent);
                 Task::Step(None, ConsumeStep::Trim(Trim { before: recent, keep: random.below(6) }))
             }
-            3 => {
+            3 | 4 => {
                 let ids = Vec::from_iter(recent..recent + 3);
-                Task::Step(Some(group), ConsumeStep::Discard(MessageIds { ids }))
+                let state = CONDITIONS[random.index(CONDITIONS.len())];
+                Task::Step(Some(group), settle(scene, false, ids, state))
             }
             _ => {
                 self.listed.0 = group;
@@ -120,7 +127,9 @@ impl Role for Admin {
             return self.audit.handle(scene, answer);
         }
         if let Some((settings, appended)) = self.creating.take() {
-            scene.history.groups.push(created(settings, appended, &answer.into()));
+            let answer = Configured::from(answer);
+            scene.generation = answer.stream.generation;
+            scene.history.groups.push(created(settings, appended, &answer));
             return Ok(MILLI);
         }
         self.has_stream = true;
@@ -134,6 +143,18 @@ impl Role for Admin {
         }
         Ok(about(&mut scene.random, 400 * MILLI))
     }
+}
+
+/// A retry or a discard. Most require this state, and some a generation that the stream does not have.
+fn settle(scene: &mut Scene, is_retry: bool, ids: Vec<u64>, state: MessageState) -> ConsumeStep {
+    let generation = match scene.random.below(8) {
+        0..3 if is_retry => return ConsumeStep::Retry(MessageIds { ids }),
+        0..3 => return ConsumeStep::Discard(MessageIds { ids }),
+        3 => 0,
+        4 => scene.generation + 1,
+        _ => scene.generation,
+    };
+    ConsumeStep::SettleIf(SettleIf { is_retry, ids, generation, state: Some(state.into()) })
 }
 
 /// The record of a new group. `appended` is the last acknowledged id before the first attempt to create the group.

@@ -7,7 +7,7 @@ use ringfort_check::Job;
 use ringfort_node::KeyRequest;
 use ringfort_request::{
     Batch, Consume, ConsumeStep, Done, Extend, Follow, GroupSettings, Identity, Operation, Refusal,
-    ShardRequest, StreamAnswer, StreamInfo, StreamPart, StreamRead, StreamState, Write,
+    SettleIf, ShardRequest, StreamAnswer, StreamInfo, StreamPart, StreamRead, StreamState, Write,
 };
 use ringfort_types::{Key, ShardId};
 
@@ -34,6 +34,8 @@ pub enum QueueDefect {
     MissedNotCounted,
     /// A retry finishes the dead message, so that retention may remove it.
     DeadRemoved,
+    /// A discard ignores the state that it requires.
+    ConditionIgnored,
 }
 
 /// What a client asks for.
@@ -147,6 +149,12 @@ fn mutated(step: ConsumeStep, defect: Option<QueueDefect>) -> ConsumeStep {
             ConsumeStep::Configure(GroupSettings { backoff_ms: 0, ..settings })
         }
         (ConsumeStep::Retry(ids), Some(QueueDefect::DeadRemoved)) => ConsumeStep::Discard(ids),
+        (ConsumeStep::SettleIf(settle), Some(QueueDefect::DeadRemoved)) => {
+            ConsumeStep::SettleIf(SettleIf { is_retry: false, ..settle })
+        }
+        (ConsumeStep::SettleIf(settle), Some(QueueDefect::ConditionIgnored)) => {
+            ConsumeStep::SettleIf(SettleIf { state: None, ..settle })
+        }
         (step, _) => step,
     }
 }

@@ -228,6 +228,7 @@ impl Run {
                     (JobAction::Release { .. }, _) => Count::JobsReleased,
                     (JobAction::Retry, _) => Count::JobsRetried,
                     (JobAction::Discard, _) => Count::JobsDiscarded,
+                    (JobAction::Cancel | JobAction::DiscardFailed, _) => Count::JobsDiscardedIf,
                 };
                 totals.add(count, 1);
             }

@@ -1,7 +1,9 @@
 //! What the clients of the queue share: the time, the random choices, and the history of their calls.
 
 use ringfort_check::{JobAction, JobHistory, JobOutcome, JobStep};
-use ringfort_request::{Claimed, ConsumeStep, Matched, MessageIds, Receipt, StreamAnswer};
+use ringfort_request::{
+    Claimed, ConsumeStep, Matched, MessageState, Receipt, SettleIf, StreamAnswer,
+};
 use ringfort_sim_random::Random;
 
 use super::call::{Call, Task};
@@ -18,13 +20,24 @@ pub(super) struct Scene {
     pub(super) appended: u64,
     /// The number of messages that answered trims have removed.
     pub(super) trimmed: u64,
+    /// The generation of the stream, once it has a group.
+    pub(super) generation: u64,
     pub(super) history: JobHistory,
 }
 
 impl Scene {
     pub(super) fn new(random: Random, drift: u64) -> Self {
         let history = JobHistory { drift, ..JobHistory::default() };
-        Self { random, now: 0, is_healed: false, is_over: false, appended: 0, trimmed: 0, history }
+        Self {
+            random,
+            now: 0,
+            is_healed: false,
+            is_over: false,
+            appended: 0,
+            trimmed: 0,
+            generation: 0,
+            history,
+        }
     }
 
     /// Chooses the idempotency key of a call, and records the call's steps with an unknown outcome.
@@ -33,6 +46,7 @@ impl Scene {
         if let Task::Append(id, _) = task {
             key = Some(format!("task.{id}"));
         } else if let Task::Step(Some(group), step) = &task
+            && !self.is_for_other_stream(step)
             && let Some((action, receipts)) = action_of(step)
         {
             let recorded = &mut self.history.groups[*group].steps;
@@ -70,6 +84,9 @@ impl Scene {
         answer: &StreamAnswer,
     ) -> Result<(), String> {
         let returned_us = self.now / 1_000 + 1;
+        if let Task::Step(_, step @ ConsumeStep::SettleIf(settle)) = &call.task {
+            check_condition(settle, self.is_for_other_stream(step), &answer.clone().into())?;
+        }
         match &call.task {
             Task::Step(
                 Some(group),
@@ -107,12 +124,25 @@ impl Scene {
         }
         Ok(())
     }
+
+    /// Whether a step requires another generation. Such a step is not recorded, so the history explains none of its effects.
+    fn is_for_other_stream(&self, step: &ConsumeStep) -> bool {
+        matches!(step, ConsumeStep::SettleIf(it) if ![0, self.generation].contains(&it.generation))
+    }
+}
+
+/// Fails if an answer has refused a message that meets the condition, or is wrong about the generation.
+fn check_condition(settle: &SettleIf, is_replaced: bool, answer: &Matched) -> Result<(), String> {
+    let is_wronged = answer.refusals().flatten().any(|state| state == settle.state());
+    if is_wronged || answer.is_replaced != is_replaced {
+        return Err(format!("the answer is {answer:?}"));
+    }
+    Ok(())
 }
 
 /// What a step does, and with which messages. `None`: the step names no messages.
 fn action_of(step: &ConsumeStep) -> Option<(JobAction, Vec<Receipt>)> {
-    let without_claim =
-        |listed: &MessageIds| listed.ids.iter().map(|&id| Receipt { id, claim: 0 }).collect();
+    let without_claim = |ids: &[u64]| ids.iter().map(|&id| Receipt { id, claim: 0 }).collect();
     Some(match step {
         ConsumeStep::Ack(ack) => (JobAction::Ack, ack.receipts.clone()),
         ConsumeStep::Extend(extend) => {
@@ -121,8 +151,17 @@ fn action_of(step: &ConsumeStep) -> Option<(JobAction, Vec<Receipt>)> {
         ConsumeStep::Release(release) => {
             (JobAction::Release { delay_ms: release.delay_ms }, release.receipts.clone())
         }
-        ConsumeStep::Retry(ids) => (JobAction::Retry, without_claim(ids)),
-        ConsumeStep::Discard(ids) => (JobAction::Discard, without_claim(ids)),
+        ConsumeStep::Retry(listed) => (JobAction::Retry, without_claim(&listed.ids)),
+        ConsumeStep::Discard(listed) => (JobAction::Discard, without_claim(&listed.ids)),
+        ConsumeStep::SettleIf(settle) => {
+            let action = match settle.state() {
+                _ if settle.is_retry => JobAction::Retry,
+                MessageState::Delayed => JobAction::Cancel,
+                MessageState::Waiting | MessageState::Dead => JobAction::DiscardFailed,
+                _ => JobAction::Discard,
+            };
+            (action, without_claim(&settle.ids))
+        }
         _ => return None,
     })
 }

@@ -15,6 +15,7 @@ fn job_queues_keep_their_promises_under_faults() {
         Count::ReceiptsRefused,
         Count::JobsRetried,
         Count::JobsDiscarded,
+        Count::JobsDiscardedIf,
         Count::JobsDead,
         Count::JobsMissed,
         Count::JobsTrimmed,
@@ -60,6 +61,7 @@ fn slow_each_defect_of_a_queue_breaks_its_guarantee() {
         (QueueDefect::ExtensionLost, &["leased", "not_early"]),
         (QueueDefect::BackoffIgnored, &["leased", "not_early"]),
         (QueueDefect::MissedNotCounted, &["missed_are_counted"]),
+        (QueueDefect::ConditionIgnored, &["leased"]),
         (QueueDefect::DeadRemoved, &["retained", "at_least_once", "missed_are_counted"]),
     ] {
         let caught = try_mutant(Mutant::Queue(defect), 0, 40, SECONDS).caught;

@@ -14,7 +14,7 @@ use super::host::Site;
 use super::journal::{Items, State, difference, violation};
 use super::watcher::Watcher;
 use super::world::World;
-use super::{collections, jobs, operator, reader};
+use super::{collections, functions, jobs, operator, reader};
 use crate::cluster::calls::shard_of;
 use crate::cluster::mix::{MILLI, SECOND};
 use crate::cluster::redis::Seen;
@@ -81,6 +81,7 @@ pub(super) async fn check_primary(
         let owed = collections::owed(&world.journal.borrow())?;
         let Items { state, generation, queue, redis } = settled_items_of(world, site).await;
         redis.check_edits(&owed)?;
+        functions::check(&world.journal.borrow())?;
         world.journal.borrow().check(&state)?;
         if let Some(generation) = generation {
             reader::check(world, generation, &state)?;

@@ -226,6 +226,11 @@ pub(super) async fn check_points(world: &World, site: usize) -> Result<(), Viola
             )
         })?;
         world.count(what);
+        let deferred =
+            ["restore points with stale members", "restore points with lists of freed pages"];
+        for (what, has) in deferred.into_iter().zip(items.redis.deferred_removals()) {
+            world.counts.borrow_mut().add(what, has.into());
+        }
         at_ms = label - 1;
     }
     Ok(())

@@ -2,7 +2,7 @@
 //!
 //! One client sends [edits](crate::cluster::redis::sent_edit). Any copy of the database says which edits it has, so the same replay checks a
 //! primary after any change of roles, a restored cluster and a restore point. The client also flushes and refills another database, and
-//! no copy may have a part of such a block.
+//! no copy may have a part of such a block. Its expiring fields have to vanish from both clusters, whichever is the primary by then.
 
 use ringfort_node::{KeyRequest, ProgramPhase};
 use ringfort_redis::connection::Sessions;
@@ -10,14 +10,16 @@ use ringfort_types::Monotonic;
 
 use super::journal::{Journal, violation};
 use super::world::World;
-use super::{audit, operator};
+use super::{audit, functions, operator};
 use crate::cluster::mix::MILLI;
 use crate::cluster::node::Reply;
-use crate::cluster::redis::{Link, Next, Seen, Value, release, sent_edit, sent_refill};
+use crate::cluster::redis::{
+    FIELD_LEASES, Link, Next, Seen, Value, release, sent_edit, sent_refill,
+};
 use crate::cluster::report::Violation;
 
 /// The numbers of bases and of promotions. No write is lost while both stay the same.
-type Era = (u64, usize);
+pub(super) type Era = (u64, usize);
 
 /// An edit that has got a reply.
 #[derive(Debug)]
@@ -41,12 +43,12 @@ pub(super) async fn run(world: &World) {
         if let Some(body) = release(Monotonic(world.now()), &mut sessions[site], world.shards) {
             drop(world.within(10 * MILLI, world.ask(site, body)).await);
         }
-        match reply.split(' ').next() {
+        match &*reply {
             // The outcome is unknown.
-            Some("") => {}
-            Some(code @ ("-READONLY" | "-OOM" | "-LOADING" | "-BUSY")) => {
+            "" => {}
+            _ if is_refusal(&reply) => {
                 world.journal.borrow_mut().failed_edits.push(id);
-                site ^= usize::from(code == "-READONLY");
+                site ^= usize::from(reply.starts_with("-READONLY"));
             }
             _ => {
                 world.count("Redis edits acknowledged");
@@ -56,9 +58,20 @@ pub(super) async fn run(world: &World) {
                 {
                     world.count("Redis flushes acknowledged");
                 }
+                let (ms, field) = (1 + id * 37 % 2_000, id % 5);
+                let set = format!("HSETEX {FIELD_LEASES} PX {ms} FIELDS 1 {field} 1");
+                if id % 3 == 1 && call(world, site, &mut sessions[site], &set).await == "1" {
+                    world.count("Redis fields with a deadline acknowledged");
+                }
+                functions::step(world, site, &mut sessions[site]).await;
             }
         }
     }
+}
+
+/// Whether a reply is an error that a fault or a change of roles explains.
+pub(super) fn is_refusal(reply: &str) -> bool {
+    matches!(reply.split(' ').next(), Some("-READONLY" | "-OOM" | "-LOADING" | "-BUSY"))
 }
 
 /// The replies that the primary's database has to explain. Fails if any reply was an unexpected error.
@@ -121,7 +134,7 @@ pub(super) fn count_overlap(world: &World, site: usize, request: &KeyRequest) {
     }
 }
 
-fn era(journal: &Journal) -> Option<Era> {
+pub(super) fn era(journal: &Journal) -> Option<Era> {
     let is_calm = journal.disasters.iter().all(|disaster| disaster.ended.is_some());
     is_calm.then_some((journal.bases, journal.disasters.len()))
 }

@@ -12,6 +12,7 @@ use ringfort_request::{Change, ChangeKind, Operation};
 
 use super::clients::{STREAM, TTL, operations};
 use super::collections::Edit;
+use super::functions::FunctionUse;
 use super::jobs::records::Records;
 use super::reader::Reader;
 use crate::cluster::mix::MILLI;
@@ -73,6 +74,7 @@ pub(super) struct Journal {
     pub(super) edits: Vec<Edit>,
     /// The ids of the Redis edits that have got an error.
     pub(super) failed_edits: Vec<u64>,
+    pub(super) functions: Vec<FunctionUse>,
     pub(super) reader: Reader,
     pub(super) absences: Vec<Absence>,
     pub(super) disasters: Vec<Disaster>,

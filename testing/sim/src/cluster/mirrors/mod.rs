@@ -6,7 +6,7 @@
 //! A run consists of [`rounds`]. In each round, the [`operator`] changes the roles of the clusters, or a cluster is rolled back to earlier disks,
 //! recovered from a lost majority, or restored from a backup, or the mirror is [away for too long](outlasting). After each round, the [`audit`] compares both clusters, a [`watcher`] and the
 //! answers of sessions with the [`journal`] of what the clients were told. At the end, every restore point is compared with the journal too.
-//! The primary also has a queue of [`jobs`] and Redis [`collections`], which are checked in the same audits, as is the
+//! The primary also has a queue of [`jobs`] and Redis [`collections`] and [`functions`], which are checked in the same audits, as is the
 //! [`reader`] of a stream.
 
 mod audit;
@@ -18,6 +18,7 @@ mod clocks;
 mod collections;
 #[cfg(test)]
 mod distant;
+mod functions;
 mod host;
 mod jobs;
 mod journal;
@@ -148,6 +149,7 @@ fn site(seed: u64, shards: u32, has_wrong_clocks: bool) -> Run {
     mix.formed = Arc::new(formed);
     (mix.shards, mix.retry_bytes_max) = (shards, 16 << 20);
     redis::shrink_limits(seed, &mut mix.limits);
+    mix.has_alarms = seed % 4 != 1;
     // Ticks are the largest part of the work of an idle node.
     mix.tick *= if random.one_in(8) { 1 } else { 2 };
     // Two clusters with all their faults would hardly ever complete a cut.

@@ -215,12 +215,6 @@ impl ClusterNode {
         Ok(())
     }
 
-    /// When the log's timer is due, unless it has just fired.
-    pub(in crate::cluster) fn log_timer(&self) -> Option<Monotonic> {
-        let rung = self.log_inbox.iter().any(|input| matches!(input, LogInput::Timer));
-        if rung { None } else { self.log.poll_timer() }
-    }
-
     /// The log's timer fires.
     pub(in crate::cluster) fn handle_log_timer(&mut self) {
         self.log_inbox.push(LogInput::Timer);

@@ -107,6 +107,7 @@ impl ClusterNode {
         now: Monotonic,
         out: &mut Outputs,
     ) -> Result<(), Stopped> {
+        out.is_by_alarm = inputs.is_empty() && self.is_due(number, now);
         for input in inputs {
             self.handle_input(number, now, input, out)?;
         }
@@ -114,7 +115,10 @@ impl ClusterNode {
         while let Some(output) = self.drivers[number].poll_output() {
             match output {
                 Output::Frame(to, channel, frame) => out.frames.push((number, to, channel, *frame)),
-                Output::Submit(submission) => self.log_inbox.push(LogInput::Submit(submission)),
+                Output::Submit(submission) => {
+                    out.has_submitted |= !submission.source.is_bulk();
+                    self.log_inbox.push(LogInput::Submit(submission));
+                }
                 Output::Disk(owner, request) => {
                     let request = self.own(Owner::Driver(number, owner), request);
                     out.disk.push(self.mutated(owner, request));
@@ -149,6 +153,7 @@ impl ClusterNode {
                 }
             }
         }
+        self.set_alarm(number, now, out);
         Ok(())
     }
 

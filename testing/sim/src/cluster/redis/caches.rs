@@ -157,10 +157,12 @@ impl Cacher {
         let keys = if is_write || turn.random.one_in(2) { OWN.len() } else { KEYS.len() };
         let (key, read, _) = KEYS[turn.random.index(keys)];
         let verb = if is_write { "INCR" } else { read };
-        let command = match turn.random.below(4) {
+        let command = match turn.random.below(5) {
             0 => format!("MULTI;{verb} {key};EXEC"),
             1 if is_write => format!(r#"EVAL "return redis.call('incr', '{key}')" 0"#),
             1 => format!(r#"EVAL_RO "return redis.call('{verb}', '{key}')" 0"#),
+            2 if is_write => format!("FCALL write 0 INCR {key}"),
+            2 => format!("FCALL_RO read 0 {verb} {key}"),
             _ => format!("{verb} {key}"),
         };
         let opts_in = self.link.connection.client.tracking.iter().any(|it| it.mode == Mode::OptIn);

@@ -85,6 +85,17 @@ impl Database {
         looks.try_for_each(|look| replay(&look, Some(&run(&mut stored, &look))))
     }
 
+    /// Whether a sorted set has stale elements, and whether a list of freed pages awaits the sweeper.
+    pub(in crate::cluster) fn deferred_removals(&self) -> [bool; 2] {
+        // These are the numbers of the mark and of the first list (`docs/formats/redis.md`).
+        [(0xff << 48) | (3 << 32), 0xfe << 48].map(|number| {
+            self.0.keys().any(|key| {
+                keys::page_of(key)
+                    .is_some_and(|(_, id, _)| key.ends_with(&keys::page_name(id, number)))
+            })
+        })
+    }
+
     /// The elements of a list of ids.
     pub(in crate::cluster) fn ids(&self, list: &str) -> Vec<u64> {
         let ids = run(&mut self.server(), &format!("LRANGE {list} 0 -1"));

@@ -63,6 +63,7 @@ pub(super) fn edit(id: u64) -> String {
         3 => format!("SET {key} {id};RENAME {key} plain"),
         // No look reads the new name, so the time of the expiry does not matter.
         4 => format!("RENAME {key} v{key};PEXPIRE v{key} {}", random.between(1, 900)),
+        5..9 if kind == 'z' => large_trim(&key, id),
         _ => remove(random, kind, &key, &other),
     };
     // This change is logged as a patch.
@@ -116,6 +117,13 @@ fn add(random: &mut Random, kind: char, key: &str, id: u64) -> String {
         'z' => format!("ZINCRBY {key} {} member-{member}", id % 7),
         _ => format!("XADD {key} 1-* field {id:0width$}"),
     }
+}
+
+/// Adds members whose scores have another order than their names, and trims so many of them that a long program leaves stale elements.
+fn large_trim(key: &str, id: u64) -> String {
+    let members =
+        String::from_iter((0..80).map(|it| format!(" {} member-{it}", (it * 37 + id) % 80)));
+    format!("ZADD {key}{members};ZREMRANGEBYRANK {key} 4 69")
 }
 
 fn remove(random: &mut Random, kind: char, key: &str, other: &str) -> String {

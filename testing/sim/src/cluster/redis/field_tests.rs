@@ -68,3 +68,19 @@ fn the_clock_alone_does_not_make_a_shard_evictable() {
         assert_eq!(is_evictable, expected, "{command}");
     }
 }
+
+#[test]
+fn an_outage_counts_for_fields_and_one_clock_that_is_ahead_does_not() {
+    let mut scene = Scene::new(0, 3, None);
+    let began = scene.run.now;
+    scene.call(scene.leader, "HSETEX h EX 8 FIELDS 1 short 1;HSETEX h EX 100 FIELDS 1 long 1");
+    scene.pass(SECOND);
+    (0..3).for_each(|node| scene.run.power_off(node));
+    scene.run.step_clock(scene.leader, 3_600_000);
+    scene.pass(20 * SECOND);
+    (0..3).for_each(|node| scene.run.power_on(node));
+    assert_eq!(scene.call(scene.follower, "HKEYS h"), "long");
+    let left: u64 = scene.call(scene.follower, "HTTL h FIELDS 1 long").parse().unwrap();
+    let lives = (scene.run.now - began) / SECOND + left;
+    assert!((99..=102).contains(&lives), "{lives}");
+}

@@ -2,13 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ringfort_check::Library;
 use ringfort_request::{Code, Done};
 use ringfort_types::Outcome;
 
 use super::deliveries::{Deliveries, jobs_in};
 use super::replies::Value;
 use super::task::{GROUP, ID_BYTES, Task};
-use super::{Database, Pipeline, Seen, require};
+use super::{Database, NOT_FOUND, Pipeline, Seen, require};
 use crate::cluster::mix::SECOND;
 use crate::cluster::node::Reply;
 use crate::cluster::report::Violation;
@@ -37,6 +38,8 @@ pub(super) struct Ledger {
     appended: BTreeMap<u64, u64>,
     leases: Leases,
     field_leases: Leases,
+    library: Library,
+    pub(super) function_calls: u64,
     pub(super) seen: Seen,
     pub(super) deliveries: Deliveries,
     pub(super) work: Deliveries,
@@ -46,13 +49,14 @@ pub(super) struct Ledger {
 
 impl Ledger {
     /// Notes a task before it is sent, and returns its id.
-    pub(super) fn begin(&mut self, task: Task) -> u64 {
+    pub(super) fn begin(&mut self, task: Task, now: u64) -> u64 {
         if let Some(counter) = task.counter() {
             *self.ceilings.entry(counter).or_default() += 1;
         }
         self.last_id += 1;
         match task {
             Task::Pop => self.deliveries.pops_in_doubt += 1,
+            Task::Load => self.library.begin_load(self.last_id, now),
             Task::Sleep => self.sleeping = Some(self.last_id),
             _ => {}
         }
@@ -93,8 +97,9 @@ impl Ledger {
         is_closed: bool,
     ) -> Result<usize, Violation> {
         let (mut lines, mut checked) = (output.lines(), 0);
-        let has_script =
-            pipeline.tasks.iter().any(|(id, task)| task.commands(*id).starts_with("EVAL"));
+        let is_script =
+            |text: String| ["EVAL", "FCALL", "FUNCTION"].iter().any(|it| text.starts_with(it));
+        let has_script = pipeline.tasks.iter().any(|(id, task)| is_script(task.commands(*id)));
         for &(id, task) in &pipeline.tasks {
             let count = task.commands(id).split(';').count();
             let replies = Vec::from_iter((0..count).map_while(|_| Value::decode(&mut lines)));
@@ -102,7 +107,7 @@ impl Ledger {
                 broken(name, format!("{what}: task {id}, {task:?}, got {replies:?}"))
             };
             if let Some(Value::Error(_)) = replies.get(count - 2) {
-                self.handle_failure(id, task);
+                self.handle_failure(id, task).map_err(explain)?;
             }
             match (replies.iter().find_map(Value::error_code), replies.split_last()) {
                 // Disks and memories run full.
@@ -110,6 +115,10 @@ impl Ledger {
                 // A native client has overwritten the list.
                 (Some("WRONGTYPE"), _) if matches!(task, Task::Cache(..)) => {}
                 (Some("ERR" | "EXECABORT"), _) if replies.iter().any(Value::is_killed) => {}
+                (Some("ERR"), _) if replies.contains(&Value::Error(NOT_FOUND)) => {
+                    self.handle_call(0, (pipeline.sent, now)).map_err(explain)?;
+                    checked += 1;
+                }
                 (Some("NOTBUSY" | "UNKILLABLE"), _) if matches!(task, Task::Kill) => checked += 1,
                 (Some("LOADING" | "BUSY"), _) if now - pipeline.sent >= PATIENCE_MIN => {}
                 // A connection gives up on a script that may have crashed several leaders.
@@ -139,11 +148,21 @@ impl Ledger {
     }
 
     /// The last program of a task has got an error, so that program must never have an effect.
-    fn handle_failure(&mut self, id: u64, task: Task) {
+    fn handle_failure(&mut self, id: u64, task: Task) -> Result<(), Violation> {
         self.seen.failed.insert(id);
         if let Some(counter) = task.counter() {
             *self.ceilings.entry(counter).or_default() -= 1;
         }
+        if let Task::Load = task {
+            self.library.handle_refused(id)?;
+        }
+        Ok(())
+    }
+
+    /// A function has run this version of the library.
+    fn handle_call(&mut self, version: u64, (sent, now): (u64, u64)) -> Result<(), Violation> {
+        self.function_calls += 1;
+        Ok(self.library.handle_call(version, sent, now)?)
     }
 
     /// Checks that the log has no id twice, and each acknowledged id in its place.
@@ -229,6 +248,15 @@ impl Ledger {
             (Task::Look, [length, ..]) => {
                 self.seen.looks.entry(number(length)?).or_default().push((id, last.words()));
                 self.handle_read("order", number(length)?, floors)
+            }
+            (Task::Load, [Value::Text("a")]) => {
+                self.library.handle_loaded(id, times.1);
+                Ok(())
+            }
+            (Task::CallVersion, [version]) => self.handle_call(number(version)?, times),
+            (Task::CallCount, [version, value]) => {
+                self.handle_call(number(version)?, times)?;
+                self.handle_increment("count", number(value)?, floors)
             }
             (Task::Sleep, _)
                 if replies.iter().any(|it| it.words().starts_with(&format!("w{id} "))) =>

@@ -2,7 +2,7 @@
 //!
 //! A connection dies with its process. A client sends a pipeline of [`Task`]s, and the [`Ledger`] checks the replies. After the faults, every
 //! Redis client has to complete one more pipeline, and the [`audit`] reads the stored keys. A [`subscriber`] checks the keyspace events.
-//! Further clients keep [`caches`]. The [`scripts`] produce rare situations on purpose. In most seeds, most programs are [`long`].
+//! Further clients keep [`caches`], or call [`functions`]. The [`scripts`] produce rare situations on purpose. In most seeds, most programs are [`long`].
 
 mod audit;
 mod caches;
@@ -15,6 +15,7 @@ mod field_tests;
 mod figure_tests;
 #[cfg(test)]
 mod function_tests;
+mod functions;
 mod journal_scripts;
 mod ledger;
 mod link;
@@ -45,12 +46,14 @@ use ringfort_types::FeatureLevel;
 use self::caches::Caches;
 pub(super) use self::database::{Database, Seen, sent_refill};
 pub(super) use self::edits::{is_long_string, sent_edit};
+pub(super) use self::functions::{CALL_VERSION, NOT_FOUND, sent_load};
 use self::ledger::{Floors, Ledger};
 pub(super) use self::link::{Link, Next, release};
 pub(super) use self::long::shrink_limits;
 pub(super) use self::replies::Value;
 pub(super) use self::scripts::play;
 use self::subscriber::Subscriber;
+pub(super) use self::task::FIELD_LEASES;
 use self::task::{Role, Task};
 use super::clients::Wake;
 use super::mix::{MILLI, Mix, SECOND, about};
@@ -141,7 +144,7 @@ impl Redis {
             tasks.extend(self.ledger.sleeping.map(Task::Wake));
             is_last = false;
         }
-        let tasks = tasks.into_iter().map(|task| (self.ledger.begin(task), task)).collect();
+        let tasks = tasks.into_iter().map(|task| (self.ledger.begin(task, now), task)).collect();
         member.pipeline.insert(Pipeline { tasks, sent: now, floors: self.ledger.floors(), is_last })
     }
 }
@@ -189,6 +192,7 @@ impl Run {
         self.totals.add(Count::RedisPages, pages.count() as u64);
         self.totals.add(Count::RedisEdits, ledger.seen.edits.len() as u64);
         self.totals.add(Count::RedisDeliveries, ledger.work.popped.len() as u64);
+        self.totals.add(Count::RedisFunctions, ledger.function_calls);
         ledger.check(&database)?;
         self.run_until(self.now + 30 * SECOND, Self::no_program_is_left)?;
         self.check_subscriber(subscriber, &database)
@@ -415,6 +419,8 @@ impl Run {
             member.socket = (!is_closed && !redis.random.one_in(50)).then_some(socket);
             let pause = match member.role {
                 Role::Pusher => SECOND - self.now % SECOND,
+                // Calls rely on an epoch only between two loads.
+                Role::Loader => about(&mut redis.random, 4 * member.pause),
                 _ => about(&mut redis.random, member.pause),
             };
             self.wake_after(client, pause);

@@ -9,7 +9,7 @@ use ringfort_request::{Batch, Condition, DeleteRange, Identity, Operation, Step,
 use ringfort_sim_random::Random;
 use ringfort_types::Key;
 
-use super::edits;
+use super::{edits, functions};
 
 /// The length of an id in the log.
 pub(super) const ID_BYTES: usize = 6;
@@ -19,7 +19,7 @@ pub(super) const GROUP: usize = 4;
 pub(super) const CREATE_GROUP: &str =
     r#"EVAL "redis.pcall('xgroup', 'create', 'work', 'g', 0, 'mkstream')" 0"#;
 /// The hash whose only field expires.
-pub(super) const FIELD_LEASES: &str = "leases";
+pub(in crate::cluster) const FIELD_LEASES: &str = "leases";
 /// The two names of the key that moves.
 const PLACES: [&str; 2] = ["here", "there"];
 
@@ -40,12 +40,17 @@ pub(super) enum Role {
     /// Blocks without a timeout for a push that comes only once, so a lost wake-up stops this client for ever.
     Sleeper,
     Killer,
+    /// Replaces the library of functions.
+    Loader,
+    Caller,
+    /// Calls functions in the other database.
+    MovesCaller,
     /// Sends native requests instead of Redis commands.
     Native,
 }
 
 impl Role {
-    pub(super) const CLIENTS: [Self; 24] = [
+    pub(super) const CLIENTS: [Self; 27] = [
         Self::Writer,
         Self::Writer,
         Self::Writer,
@@ -70,10 +75,13 @@ impl Role {
         Self::Pusher,
         Self::Pusher,
         Self::Pusher,
+        Self::Loader,
+        Self::Caller,
+        Self::MovesCaller,
     ];
 
     pub(super) fn sees_moves(self) -> bool {
-        matches!(self, Self::Mover | Self::MovesReader)
+        matches!(self, Self::Mover | Self::MovesReader | Self::MovesCaller)
     }
 
     /// Chooses a pipeline. The last pipeline of a writer reads all that the writer has appended.
@@ -99,6 +107,9 @@ impl Role {
             Self::Worker => return vec![T::Take],
             Self::Sleeper => return vec![T::Sleep],
             Self::Killer => return vec![T::Kill],
+            Self::Loader => return vec![T::Load],
+            Self::Caller => &[T::CallCount, T::CallVersion, T::ReadCount],
+            Self::MovesCaller => &[T::CallVersion],
             Self::Native if random.one_in(16) => &[T::Overwrite(list), T::DeleteRange],
             Self::Native => &[T::Count, T::CountPair, moving],
         };
@@ -150,6 +161,10 @@ pub(super) enum Task {
     Wake(u64),
     /// Stops whichever long program holds the database.
     Kill,
+    /// Loads a version of the [`functions`], whose number is the id of the task.
+    Load,
+    CallVersion,
+    CallCount,
 }
 
 impl Task {
@@ -180,6 +195,9 @@ impl Task {
             Self::Edit => edits::sent_edit(id),
             Self::Look => edits::sent_look(id),
             Self::Kill => "SCRIPT KILL".into(),
+            Self::Load => functions::sent_load(id),
+            Self::CallVersion => functions::CALL_VERSION.into(),
+            Self::CallCount => functions::CALL_COUNT.into(),
             Self::Cache(list, ms) => {
                 let (key, group) = (format!("v{list}"), format!(" {id:020}").repeat(GROUP));
                 let push = format!("RPUSH {key}{group};LTRIM {key} -{} -1", 6 * GROUP);
@@ -214,7 +232,7 @@ impl Task {
     /// The counter that the task increments.
     pub(super) fn counter(self) -> Option<&'static str> {
         match self {
-            Self::Count | Self::CountWatched => Some("count"),
+            Self::Count | Self::CountWatched | Self::CallCount => Some("count"),
             Self::CountPair => Some("pair"),
             Self::Move(_) => Some("moves"),
             Self::Append => Some("log"),

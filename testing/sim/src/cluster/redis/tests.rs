@@ -26,6 +26,7 @@ fn run_seed(seed: u64, without: Option<NodeGuard>) -> Outcome {
         mutant: without.map(Mutant::WithoutNode),
         on_disk: seed == 1,
         redis: true,
+        clocks: seed == 2,
         ..RunOptions::default()
     })
 }
@@ -42,6 +43,8 @@ fn redis_commands_keep_their_promises_under_faults() {
         Count::RedisEvents,
         Count::RedisInvalidations,
         Count::RedisScripts,
+        Count::RedisFunctions,
+        Count::Alarms,
         Count::RedisPatches,
         Count::RedisWriteBacks,
         Count::RedisSeries,

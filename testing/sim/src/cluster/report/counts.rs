@@ -97,6 +97,8 @@ counts! {
     JobsRetried = "jobs_retried",
     /// Jobs that were discarded.
     JobsDiscarded = "jobs_discarded",
+    /// Jobs that were discarded under the condition that they were delayed, waiting or dead.
+    JobsDiscardedIf = "jobs_discarded_with_condition",
     /// Jobs that a group has certainly finished, summed over the groups.
     JobsFinished = "jobs_finished",
     /// Jobs that were dead at the end, summed over the groups.
@@ -127,6 +129,10 @@ counts! {
     RedisEvents = "redis_events",
     /// Values that Redis clients have dropped from their caches.
     RedisInvalidations = "redis_invalidations",
+    /// Calls of Redis functions whose library was checked.
+    RedisFunctions = "redis_function_calls",
+    /// Turns of workers that only their alarm has begun.
+    Alarms = "turns_by_alarm",
     /// Runs of long Redis programs.
     LongRuns = "redis_long_runs",
     /// Long programs that were killed, or found no room.

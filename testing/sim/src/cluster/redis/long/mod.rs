@@ -19,7 +19,8 @@ use crate::cluster::report::{Count, Totals};
 /// Separates the random stream from that of the run.
 const STREAM: u64 = 0x6c6f_6e67;
 
-/// Chooses tiny pages, patches and journals, and in three seeds of four also tiny rounds, slices and pieces.
+/// Chooses tiny pages, patches and journals, and in three seeds of four also tiny rounds, slices and pieces. Most long programs
+/// defer their removals.
 pub(in crate::cluster) fn shrink_limits(seed: u64, limits: &mut WorkerLimits) {
     let mut random = Random::new(seed ^ STREAM);
     limits.redis_page_bytes = 64 << (seed % 3);
@@ -39,6 +40,9 @@ pub(in crate::cluster) fn shrink_limits(seed: u64, limits: &mut WorkerLimits) {
     programs.journal_changes_min = [0, 0, 0, 2][random.index(4)];
     programs.generation_bytes = 256 << random.below(5);
     programs.open_bytes = [16 << 10, 128 << 10, 64 << 20][random.index(3)];
+    if !random.one_in(4) {
+        (programs.removal_bytes_max, programs.freed_pages_max) = (0, random.index(3));
+    }
 }
 
 impl Run {

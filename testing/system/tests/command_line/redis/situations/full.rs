@@ -103,6 +103,7 @@ fn run(
             (&format!("EVAL {promote} 0"), "$-1"),
         ],
     )?;
+    probes.check_level_8("HDEL fields 8")?;
     removed.expect(&["del"])?;
     refused.expect(&[])?;
     waiting.receive()

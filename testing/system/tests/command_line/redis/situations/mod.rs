@@ -170,13 +170,13 @@ fn a_rolling_upgrade_keeps_all_data() -> Result<()> {
             nodes.document(node, "/v1/cluster").unwrap()["upgrade"]["feature_level"] == 7
         })
     });
-    probes[0].store()?;
+    probes[0].store_for_level_7()?;
     for node in 0..3 {
         let node = nodes.node_mut(node);
         assert!(node.terminate()?.success());
         node.restart_with(|options| options.binary(executable()).holding_upgrade())?;
         for through in probes {
-            through.check()?;
+            through.check_level_7()?;
         }
     }
     let mut subscriber = probes[0].client()?;
@@ -187,6 +187,7 @@ fn a_rolling_upgrade_keeps_all_data() -> Result<()> {
     nodes.await_feature_level()?;
     expect(&mut probes[1].client()?, &[("PUBSUB NUMSUB early", "*2 $5 early :1")])?;
     turn_on_events(ports[1])?;
+    probes[0].store_for_level_8()?;
     probes[2].check()?;
     probes[2].check_events()?;
     probes[0].wait()?.serve(probes[1])

@@ -1,11 +1,11 @@
 //! One small use of each Redis feature, which every situation repeats.
 
 use anyhow::{Context, Result};
-use ringfort_testkit::RedisClient;
+use ringfort_testkit::{RedisClient, wait_until};
 
 use crate::command_line::redis::database::{Database, STEPS};
 use crate::command_line::redis::support::{
-    EventSubscriber, assert_begins, await_info, connect, expect,
+    EventSubscriber, TIMEOUT, assert_begins, await_info, connect, expect,
 };
 
 /// The test client separates words by spaces, so scripts have none.
@@ -20,6 +20,10 @@ pub(super) const MISCOUNTED_KEYS: &str =
     "EVAL return(redis.call('dbsize')-#redis.call('keys','*')) 0";
 /// With so many keys, `DBSIZE` reads a counter.
 const PLAIN_KEYS: usize = 1100;
+/// Its function returns the field `timed`.
+const LIBRARY: &str = "#!lua\tname=fields\nredis.register_function('timed',function()return(redis.call('hget','fields','timed'))end)";
+/// So many changes of one command begin a journal.
+const FIELDS: usize = 300;
 const PUSHERS: usize = 3;
 /// The pipelines of all pushers together fit into one series.
 const PUSHES: usize = 20;
@@ -36,8 +40,32 @@ impl Probes {
         RedisClient::connect(self.redis_port, None)
     }
 
-    /// Adds a consumer group with a pending and a new entry, a HyperLogLog, a place and a bitmap to [`Self::store_collections`].
     pub(super) fn store(self) -> Result<()> {
+        self.store_for_level_7()?;
+        self.store_for_level_8()
+    }
+
+    /// Stores a library, and a hash with a journal and two fields that expire.
+    pub(super) fn store_for_level_8(self) -> Result<()> {
+        let mut client = self.client()?;
+        wait_until("the feature level", TIMEOUT, || {
+            let reply = client.call(&format!("FUNCTION LOAD {LIBRARY}"))?;
+            Ok((!reply.contains("feature level")).then(|| assert_eq!(reply, "$6 fields")))
+        })?;
+        let fill = |value| String::from_iter((0..FIELDS).map(|it| format!(" {it} {value:050}")));
+        expect(
+            &mut client,
+            &[
+                (&format!("HSET fields{}", fill(0)), &format!(":{FIELDS}")),
+                (&format!("HSET fields{}", fill(1)), ":0"),
+                ("HSETEX fields EX 9999 FIELDS 1 timed 1", ":1"),
+                ("HSETEX fields PX 1 FIELDS 1 brief 1", ":1"),
+            ],
+        )
+    }
+
+    /// Adds a consumer group with a pending and a new entry, a HyperLogLog, a place and a bitmap to [`Self::store_collections`].
+    pub(super) fn store_for_level_7(self) -> Result<()> {
         self.store_collections()?;
         self.store_other_types()
     }
@@ -78,6 +106,37 @@ impl Probes {
 
     /// Reads everything that [`Self::store`] has stored, and writes so that the check can be repeated.
     pub(super) fn check(self) -> Result<()> {
+        self.check_level_7()?;
+        self.check_level_8("HSETEX fields EX 9999 FIELDS 1 timed 1")
+    }
+
+    /// `change` has to write the hash `fields`, which a function has read for a connection with tracking.
+    pub(super) fn check_level_8(self, change: &str) -> Result<()> {
+        let [mut client, mut cacher] = connect([self.redis_port; 2])?;
+        wait_until("the expiry", TIMEOUT, || {
+            Ok((client.call("HEXISTS fields brief")? == ":0").then_some(()))
+        })?;
+        expect(
+            &mut client,
+            &[
+                ("HLEN fields", &format!(":{}", FIELDS + 1)),
+                ("HGET fields 7", &format!("$50 {:050}", 1)),
+                ("HTTL fields FIELDS 2 7 timed", "*2 :-1 :9"),
+            ],
+        )?;
+        expect(&mut cacher, &[("HELLO 3", "%7"), ("CLIENT TRACKING ON", "+OK")])?;
+        // A node may invalidate everything at any time, for example after an election.
+        let mut reply = cacher.call("FCALL timed 0")?;
+        while reply.starts_with('>') {
+            reply = cacher.reply()?;
+        }
+        assert_eq!(reply, "$1 1");
+        expect(&mut client, &[(change, ":1")])?;
+        assert_begins(&cacher.reply()?, ">2 $10 invalidate");
+        Ok(())
+    }
+
+    pub(super) fn check_level_7(self) -> Result<()> {
         self.check_collections()?;
         expect(
             &mut self.client()?,

@@ -112,7 +112,8 @@
 //! - Each request is answered exactly once: with its result, at its deadline, or when its replica is closed.
 //! - An answer that depends on durability is sent only after the log has reported its submission durable.
 //! - A closed shard answers every request with `unavailable`. All other shards are served.
-//! - A replica that transfers its leadership accepts no further requests for its shard.
+//! - A replica that transfers its leadership accepts no further requests for its shard. It first answers its proposed writes and its
+//!   waiting reads, and its transactions begin again at the next leader.
 //! - No input from a client or another node causes a panic. A broken invariant of the node itself ends the process.
 //!
 //! # Load

@@ -45,7 +45,7 @@
 //! | [`Group::propose`], [`Group::propose_change`] | to replicate a payload, or to change the members |
 //! | [`Group::read`], [`Group::can_read_now`] | to read what is committed now |
 //! | [`Group::begin_term_check`], [`Group::handle_term_confirmed`] | one message between two nodes confirms the reads of all their groups; only after [`Group::allow_term_checks`] |
-//! | [`Group::transfer`], [`Group::set_priority`] | another replica should lead |
+//! | [`Group::transfer`], [`Group::hold_transfer`], [`Group::set_priority`] | another replica should lead |
 //! | [`Group::set_timing`] | the timeouts of the cluster have changed |
 //! | [`Group::handle_persisted`] | a [`Persist`] and all earlier ones are durable |
 //! | [`Group::handle_applied`] | the state machine has applied up to an index |

@@ -264,6 +264,7 @@ impl Worker {
     pub(crate) fn txn_access(&mut self) -> TxnAccess<'_> {
         TxnAccess {
             inbox: &mut self.transactions,
+            routes: self.forwarder.routes(),
             replicas: &mut self.replicas,
             answers: answers!(self),
         }

@@ -195,6 +195,7 @@ impl Worker {
         }
         self.wake_redis(now);
         self.work_on_listings(now);
+        self.redirect_transactions(now);
         self.forwarder.due = false;
         self.poll_forwards(now);
         let lost = self.requests.pending.lose(out.lost);

@@ -28,6 +28,7 @@ impl Group {
             applies_durable,
             holds_applying,
             is_backlogged,
+            holds_transfer,
             is_catching_up,
             state,
             leader,
@@ -52,7 +53,7 @@ impl Group {
         } = self;
         (term, vote, log, commit, apply_returned, applied, applies_durable, holds_applying)
             .hash(hasher);
-        (is_backlogged, is_catching_up).hash(hasher);
+        (is_backlogged, holds_transfer, is_catching_up).hash(hasher);
         writes.digest(hasher);
         digest_state(state, hasher);
         let started_in = (*lost != DataLoss::None).then_some(started_in);

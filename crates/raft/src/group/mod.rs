@@ -78,6 +78,8 @@ pub struct Group {
     holds_applying: bool,
     /// See [`Group::set_backlogged`].
     is_backlogged: bool,
+    /// See [`Group::hold_transfer`].
+    holds_transfer: bool,
     /// Since it installed a snapshot, the replica has received only committed entries.
     is_catching_up: bool,
 
@@ -148,6 +150,7 @@ impl Group {
             applies_durable: false,
             holds_applying: false,
             is_backlogged: false,
+            holds_transfer: false,
             is_catching_up: false,
             state: State::Follower(Follower::default()),
             leader: None,

@@ -1,7 +1,7 @@
 //! Leadership transfer (dissertation, section 3.10).
 //!
 //! ```text
-//!   transfer ──▶ no proposals; the target catches up ──▶ TimeoutNow ──▶ the target starts an election
+//!   transfer ──▶ no proposals; the target catches up; the host answers ──▶ TimeoutNow ──▶ the target starts an election
 //! ```
 //!
 //! This election overrides stickiness and leases. A leader that has sent TimeoutNow therefore has
@@ -63,6 +63,20 @@ impl Group {
         matches!(&self.state, State::Leader(leader) if leader.transfer.is_some())
     }
 
+    /// Sets whether the target of a transfer is not yet asked to take over, because the host has requests that only this leader can
+    /// answer. A hung disk may be the reason for the transfer, so a hold lasts for at most half of the transfer's time. The host has to
+    /// repeat this call while the transfer waits. Returns whether the target has been asked by this call.
+    pub fn hold_transfer(&mut self, holds: bool) -> bool {
+        self.holds_transfer = holds;
+        let asked_before = self.counters.transfers;
+        if let State::Leader(leader) = &self.state
+            && let Some(Transfer { to, .. }) = leader.transfer
+        {
+            self.proceed_transfer(to);
+        }
+        self.counters.transfers > asked_before
+    }
+
     /// Asks the target to take over when it has all entries.
     pub(super) fn proceed_transfer(&mut self, peer: ReplicaId) {
         if !self.is_transferring() {
@@ -76,7 +90,9 @@ impl Group {
         let Some(transfer) = leader.transfer.as_mut().filter(|transfer| transfer.to == peer) else {
             return;
         };
-        if ready && !transfer.asked {
+        let is_held = self.holds_transfer
+            && transfer.deadline.since(self.now) > self.config.settings.election_timeout / 2;
+        if ready && !is_held && !transfer.asked {
             transfer.asked = true;
             leader.lease_forfeited = true;
             self.counters.transfers += 1;

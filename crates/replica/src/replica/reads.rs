@@ -92,6 +92,11 @@ impl Reads {
         }
     }
 
+    /// Whether reads of clients wait. Probes do not count.
+    pub(super) fn has_requests(&self) -> bool {
+        !self.waiting.is_empty() || !self.confirmed.is_empty()
+    }
+
     pub(super) fn has_probes(&self) -> bool {
         !self.probes.is_empty()
     }

@@ -257,6 +257,28 @@ fn a_dead_coordinator_blocks_keys_for_an_election_and_a_second() {
     }
 }
 
+/// The client repeats nothing. A transfer that the cluster itself has chosen is no reason for a refusal.
+#[test]
+fn a_transaction_commits_although_its_home_is_handed_over_in_any_phase() {
+    let mut scene = Scene::new(1, None);
+    let (other, home) = (scene.other.clone(), scene.home.clone());
+    for phase in 0..12 {
+        let (leader, known) =
+            (scene.run.leader_of(home.shard).unwrap(), scene.run.clients.history.len());
+        scene.send(leader, vec![other.put(), home.put()], false);
+        scene.run.pass(phase * MILLI / 2);
+        scene.run.machines[leader].process.as_mut().unwrap().want_hand_over();
+        scene.run.pass(SECOND);
+        let outcomes =
+            Vec::from_iter(scene.run.clients.history[known..].iter().map(|it| &it.outcome));
+        assert!(
+            matches!(outcomes[..], [Outcome::Written { .. }, Outcome::Written { .. }]),
+            "phase {phase}: {outcomes:?}"
+        );
+    }
+    assert!(scene.passes());
+}
+
 /// Jepsen found that Dgraph lost writes when data moved. Here the lock of a commit moves to a new replica in a snapshot.
 #[test]
 fn a_shard_moves_with_its_locks() {

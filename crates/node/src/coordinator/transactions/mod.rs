@@ -21,8 +21,8 @@ mod votes;
 use std::collections::{BTreeMap, VecDeque};
 
 use ringfort_replica::Ticket;
-use ringfort_request::{Code, Refusal, RequestResult, Response, ShardAnswer, Stages};
-use ringfort_types::Monotonic;
+use ringfort_request::{Cause, Code, Refusal, RequestResult, Response, ShardAnswer, Stages};
+use ringfort_types::{Monotonic, Outcome};
 
 use super::layout::Layout;
 use crate::worker::{Arrived, TxnAccess, WorkerConfig};
@@ -132,7 +132,7 @@ impl Transactions {
         requests
     }
 
-    /// Gives a transaction an input, and answers it if it has ended.
+    /// Gives a transaction an input, and answers it if it has ended. A transaction whose home has moved begins again at the new leader.
     fn advance(
         &mut self,
         now: Monotonic,
@@ -154,8 +154,15 @@ impl Transactions {
             self.bytes += run.read_bytes();
             return;
         };
-        worker.answer(ticket, run.stages(now), answer);
+        let Some(run) = self.running.remove(&ticket) else { return };
         self.bytes -= run.plan.bytes;
-        self.running.remove(&ticket);
+        let is_unserved = |refusal: &Refusal| {
+            refusal.has_cause(&Cause::NoLeader) && refusal.outcome == Some(Outcome::NotApplied)
+        };
+        if answer.as_ref().is_err_and(is_unserved) && worker.is_elsewhere(run.plan.parts[0].shard) {
+            worker.give_back(ticket, run.context, run.plan.into_request());
+        } else {
+            worker.answer(ticket, run.stages(now), answer);
+        }
     }
 }

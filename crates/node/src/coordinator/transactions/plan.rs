@@ -5,7 +5,9 @@
 use std::collections::BTreeMap;
 
 use ringfort_replica::command::fingerprint;
-use ringfort_request::{BatchResults, Code, Identity, Operation, Refusal, RequestResult, Response};
+use ringfort_request::{
+    BatchResults, Code, Identity, Operation, Refusal, RequestResult, Response, TxnRequest, TxnStep,
+};
 use ringfort_types::ShardId;
 
 use crate::coordinator::Layout;
@@ -59,6 +61,15 @@ impl Plan {
         Self { parts, positions, is_write, identity, fingerprint, bytes }
     }
 
+    /// The whole transaction, as its client has sent it.
+    pub(super) fn into_request(self) -> TxnRequest {
+        let shard = self.parts[0].shard;
+        let operations = self.parts.into_iter().flat_map(|part| part.operations);
+        let operations = in_order_of_request(&self.positions, operations);
+        let identity = self.identity;
+        TxnRequest { shard, step: TxnStep::Run, identity, operations, share_bytes: None }
+    }
+
     /// Builds the response, with the results reordered from the order of the parts into the order of the request.
     pub(super) fn answer(&self, results: BatchResults) -> RequestResult {
         if results.len() != self.positions.len() {
@@ -67,9 +78,7 @@ impl Plan {
                 "a transaction has another number of results",
             ));
         }
-        let mut placed: Vec<_> = self.positions.iter().zip(results).collect();
-        placed.sort_unstable_by_key(|(position, _)| **position);
-        Ok(Response::Batch(placed.into_iter().map(|(_, result)| result).collect()))
+        Ok(Response::Batch(in_order_of_request(&self.positions, results)))
     }
 
     /// Translates the refusal's `failed_op` from the order of the parts into the order of the request.
@@ -79,4 +88,10 @@ impl Plan {
             ..refusal
         }
     }
+}
+
+fn in_order_of_request<T>(positions: &[usize], items: impl IntoIterator<Item = T>) -> Vec<T> {
+    let mut placed: Vec<_> = positions.iter().zip(items).collect();
+    placed.sort_unstable_by_key(|(position, _)| **position);
+    placed.into_iter().map(|(_, item)| item).collect()
 }

@@ -52,7 +52,7 @@ enum Phase {
 #[derive(Debug)]
 pub(super) struct Run {
     ticket: Ticket,
-    context: Context,
+    pub(super) context: Context,
     pub(super) plan: Plan,
     phase: Phase,
     /// Positions in the refusals of both kinds of votes count over all parts.

@@ -37,6 +37,24 @@ impl Worker {
         }
     }
 
+    /// Forwards the transactions that the coordinator has given back.
+    pub(in crate::worker) fn redirect_transactions(&mut self, now: Monotonic) {
+        while let Some((ticket, context, txn)) = self.transactions.moved.pop_front() {
+            match self.requests.pending.take_back(ticket) {
+                // The node that sent the request retries it elsewhere.
+                Some((_, Waiter::Peer { node, id, .. })) => {
+                    self.reply_not_leader(node, RequestId(id), txn.shard);
+                }
+                Some((deadline, waiter)) => {
+                    let context = Context { deadline, ..context };
+                    self.forward(now, &context, txn.shard, Request::Txn(Box::new(txn)), waiter);
+                }
+                // The transaction was answered at its deadline.
+                None => {}
+            }
+        }
+    }
+
     /// Sends requests that are due, serves those whose shard turned out to be led here, and delivers answers.
     pub(in crate::worker) fn poll_forwards(&mut self, now: Monotonic) {
         loop {

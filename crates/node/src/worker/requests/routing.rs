@@ -3,6 +3,7 @@
 use ringfort_proto::ForwardResult;
 use ringfort_request::redis::keys;
 use ringfort_request::{Consistency, Operation, Request, TxnStep};
+use ringfort_retry::Routes;
 use ringfort_types::{GroupId, Key, ReplicaId, ShardId, Term};
 
 use crate::forward::Forwarder;
@@ -16,6 +17,17 @@ pub(in crate::worker) enum Place {
     Here,
     /// By another node's replica, or by the next leader if this node's replica is transferring leadership.
     Elsewhere,
+}
+
+impl Place {
+    #[inline]
+    pub(super) fn of(replicas: &Replicas, routes: &Routes, shard: ShardId) -> Self {
+        match replicas.of_shard(shard) {
+            Ok(open) if open.replica.serves() => Self::Here,
+            _ if routes.has_remote_replica(shard) => Self::Elsewhere,
+            _ => Self::Here,
+        }
+    }
 }
 
 /// The parts of a worker that know where shards are served.
@@ -43,11 +55,7 @@ impl Routing<'_> {
     /// Where a request for a shard is served.
     #[inline]
     pub(in crate::worker) fn place_of(&self, shard: ShardId) -> Place {
-        match self.replicas.of_shard(shard) {
-            Ok(open) if open.replica.serves() => Place::Here,
-            _ if self.forwarder.routes().has_remote_replica(shard) => Place::Elsewhere,
-            _ => Place::Here,
-        }
+        Place::of(self.replicas, self.forwarder.routes(), shard)
     }
 
     /// Whether this node's replica takes stale reads. A stuck node leaves them to the other replicas, because its disk may never answer.

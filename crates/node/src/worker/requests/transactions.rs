@@ -5,9 +5,11 @@ use std::collections::{BTreeSet, VecDeque};
 use ringfort_replica::command::CommandIdentity;
 use ringfort_replica::{Answer, Replica, Ticket};
 use ringfort_request::{Context, Operation, Refusal, RequestResult, Stages, TxnId, TxnRequest};
+use ringfort_retry::Routes;
 use ringfort_types::{GroupId, Monotonic, ShardId};
 
 use super::answers::Answers;
+use super::routing::Place;
 use super::waiter::Waiter;
 use crate::pending::{Kind, Pending, result_of};
 use crate::worker::admission::{Gate, Queued};
@@ -23,17 +25,19 @@ pub(crate) struct Arrived {
     pub(crate) is_remembered: bool,
 }
 
-/// What the coordinator has not taken yet.
+/// What the coordinator has not taken yet, or has given back.
 #[derive(Default)]
 pub(in crate::worker) struct Inbox {
     arrived: VecDeque<Arrived>,
+    /// Transactions that the coordinator has given back unapplied, because their home has moved. Each is still a pending request.
+    pub(in crate::worker) moved: VecDeque<(Ticket, Context, TxnRequest)>,
     /// The shards that this worker leads and that had locks or commits at the last tick.
     pub(in crate::worker) unresolved: BTreeSet<ShardId>,
 }
 
 impl Inbox {
     pub(in crate::worker) fn has_work(&self) -> bool {
-        !self.arrived.is_empty() || !self.unresolved.is_empty()
+        !self.arrived.is_empty() || !self.moved.is_empty() || !self.unresolved.is_empty()
     }
 
     /// Takes a whole transaction for the coordinator.
@@ -78,6 +82,7 @@ impl Inbox {
 pub(crate) struct TxnAccess<'a> {
     pub(in crate::worker) inbox: &'a mut Inbox,
     pub(in crate::worker) replicas: &'a mut Replicas,
+    pub(in crate::worker) routes: &'a Routes,
     pub(in crate::worker) answers: Answers<'a>,
 }
 
@@ -104,6 +109,16 @@ impl TxnAccess<'_> {
         if let Ok(open) = self.replicas.get_mut(GroupId::of_shard(id.home)) {
             open.replica.end_attempt(id);
         }
+    }
+
+    /// Whether another node has to serve a shard.
+    pub(crate) fn is_elsewhere(&self, shard: ShardId) -> bool {
+        Place::of(self.replicas, self.routes, shard) == Place::Elsewhere
+    }
+
+    /// Leaves a transaction that was not applied to the next leader of its home.
+    pub(crate) fn give_back(&mut self, ticket: Ticket, context: Context, txn: TxnRequest) {
+        self.inbox.moved.push_back((ticket, context, txn));
     }
 
     /// Answers a transaction, unless the transaction was already answered at its deadline.

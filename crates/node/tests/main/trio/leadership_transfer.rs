@@ -2,13 +2,16 @@
 
 use std::time::Duration;
 
+use ringfort_disk::Lane;
 use ringfort_raft::Change;
-use ringfort_request::{Code, Condition, Identity, Operation};
-use ringfort_types::{GroupId, NodeNumber, Outcome};
+use ringfort_request::{Code, Condition, Consistency, Get, Identity, Operation};
+use ringfort_types::{FeatureLevel, GroupId, NodeNumber, Outcome};
 
+use super::slow_disk::send_write;
+use super::term_checks::quiesced;
 use super::without_leases::{ID, key};
 use super::{SHARDS, Trio, replica};
-use crate::support::Requests;
+use crate::support::{Requests, context};
 
 /// Three nodes, where one follower of a shard has the whole log and the other lacks the newest write. Returns the leader and those two.
 fn uneven(seed: u64) -> (Trio, u16, u16, u16) {
@@ -55,6 +58,47 @@ fn leadership_is_not_transferred_to_an_unreachable_node() {
     assert!(trio.node(leader).worker().hand_over(now, |node| node == NodeNumber(behind)) > 0);
     trio.until("the only one in reach leads", |trio| trio.leader(SHARDS[0]) == Some(behind));
     assert_ne!(trio.leader(SHARDS[0]), Some(ahead));
+}
+
+/// Cuts one follower off, and has the leader hand over to the other one. Returns that node.
+fn hand_over_without_third_node(trio: &mut Trio, leader: u16) -> u16 {
+    let (now, successor) = (trio.now, (leader + 1) % 3);
+    trio.cut_off.insert((leader + 2) % 3);
+    assert!(trio.node(leader).worker().hand_over(now, |node| node == NodeNumber(successor)) > 0);
+    successor
+}
+
+#[test]
+fn a_read_that_awaits_its_confirmation_is_answered_before_the_transfer() {
+    for level in [FeatureLevel::FLOOR, FeatureLevel::NEWEST] {
+        let (mut trio, leader) = quiesced(32, level);
+        let get = Get { key: key(), consistency: Consistency::Linearizable, max_staleness: None };
+        let now = trio.now;
+        assert_eq!(trio.node(leader).worker().get(now, &context(now), &get, ID), None);
+        let successor = hand_over_without_third_node(&mut trio, leader);
+        trio.until("the successor leads", |trio| trio.leader(SHARDS[0]) == Some(successor));
+        assert!(trio.answers[&ID].is_ok(), "{:?}", trio.answers[&ID]);
+        assert!(trio.now.since(now) < Duration::from_millis(100), "the transfer follows at once");
+    }
+}
+
+/// The successor has the write before the leader's own log does.
+#[test]
+fn a_proposed_write_is_answered_before_the_transfer_unless_the_disk_hangs() {
+    for hangs in [false, true] {
+        let mut trio = Trio::new(33);
+        let leader = trio.elect(SHARDS[0]);
+        trio.cut_off.insert((leader + 2) % 3);
+        trio.node(leader).disk().stall(Lane::Log, true);
+        send_write(&mut trio, leader);
+        hand_over_without_third_node(&mut trio, leader);
+        trio.run(Duration::from_millis(100));
+        trio.node(leader).disk().stall(Lane::Log, hangs);
+        trio.run(Duration::from_millis(if hangs { 600 } else { 0 }));
+        assert!(!trio.summary(leader, SHARDS[0]).unwrap().leads);
+        let outcome = trio.answers[&trio.writes].as_ref().err().map(|refusal| refusal.outcome);
+        assert_eq!(outcome, hangs.then_some(Some(Outcome::Unknown)));
+    }
 }
 
 /// A move to a new node can remove the leader, which steps down as soon as its removal is committed. A write that it has queued but not

@@ -11,7 +11,7 @@ use super::{SHARDS, Trio};
 use crate::support::{Requests, context, shard_of};
 
 /// Sends a write to the leader without waiting for the answer.
-fn send_write(trio: &mut Trio, leader: u16) {
+pub(super) fn send_write(trio: &mut Trio, leader: u16) {
     let name = |number: u64| Key::new(format!("key-{number}")).unwrap();
     let key = (0..).map(name).find(|key| shard_of(key) == SHARDS[0]).unwrap();
     trio.writes += 1;

@@ -39,7 +39,7 @@ impl Replica {
         self.raft.propose_change(now, changes).map(|_| ())
     }
 
-    /// Transfers leadership to another voter.
+    /// Transfers leadership to another voter, after the proposed commands and the waiting reads are answered.
     ///
     /// # Errors
     /// See [`ringfort_raft::Group::transfer`]. Nothing changed.
@@ -51,7 +51,14 @@ impl Replica {
         let now = self.advance(now);
         // After the transfer begins, nothing can be proposed.
         self.proposer().propose(now);
+        self.hold_transfer();
         self.raft.transfer(now, to)
+    }
+
+    /// Makes a transfer wait while requests are under way. A leader that steps down can only refuse them, and cannot tell the outcome of
+    /// the writes. Returns whether the wait has just ended, so that Raft has a message to send.
+    pub(super) fn hold_transfer(&mut self) -> bool {
+        self.raft.hold_transfer(self.proposals.load().proposed > 0 || self.reads.has_requests())
     }
 
     /// Takes the timeouts and the lease of these settings.

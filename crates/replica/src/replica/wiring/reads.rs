@@ -172,7 +172,7 @@ impl Replica {
         self.raft.handle_term_confirmed(voter, term, check);
         let (applied, had_probes) = (self.raft.applied(), self.reads.has_probes());
         self.reads.confirm_all(self.raft.poll_reads(), applied, ready);
-        had_probes || self.raft.has_messages()
+        had_probes || self.raft.has_messages() || self.raft.is_transferring()
     }
 
     /// Leaves the waiting reads of a leader to a round of heartbeats, which wakes the group. The replica has to be polled.

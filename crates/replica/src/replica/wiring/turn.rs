@@ -128,7 +128,8 @@ impl Replica {
                 self.step_down(engine, out);
             }
         }
-        Ok(has_snapshots)
+        let is_handing_over = self.raft.is_transferring() && self.hold_transfer();
+        Ok(has_snapshots || is_handing_over)
     }
 
     fn persist(&mut self, persist: Persist, out: &mut Output) {

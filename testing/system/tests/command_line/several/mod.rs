@@ -101,20 +101,15 @@ fn bench_follows_the_map_where_it_is_told_to() {
     let line: Vec<_> = line.split(' ').collect();
     let mut before = forwarded(ports);
     let mut run = |more: &[&str]| {
-        let ran = at(port, &[&line[..], more].concat());
-        let (report, after) = (ran.json(), forwarded(ports));
-        // The command repeats no write, so an election fails some of them. Such a run says nothing about routing.
-        let errors = report["errors"].as_object().unwrap();
-        let is_passing = |code: &String| ["unavailable", "timeout"].contains(&code.as_str());
-        assert!(errors.keys().all(is_passing), "{}", report["error_examples"]);
-        ran.exits(if errors.is_empty() { 0 } else { 3 });
-        errors.is_empty().then_some(after - std::mem::replace(&mut before, after))
+        at(port, &[&line[..], more].concat()).exits(0);
+        let after = forwarded(ports);
+        after - std::mem::replace(&mut before, after)
     };
-    let spread = wait_until("a run without errors", TIMEOUT, || Ok(run(&[]))).unwrap();
+    let spread = run(&[]);
     assert!(spread >= 200, "{spread} of 400 forwarded");
     // The balancer moves leaders after the start, and a request for a former leader is forwarded.
     let what = "at most 40 of 400 requests to be forwarded with --route";
-    wait_until(what, TIMEOUT, || Ok(run(&["--route"]).filter(|count| *count <= 40))).unwrap();
+    wait_until(what, TIMEOUT, || Ok((run(&["--route"]) <= 40).then_some(()))).unwrap();
 }
 
 /// The servers of the guide, on ports of their own.

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::sync::mpsc;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use base64::Engine as _;
@@ -15,10 +16,12 @@ use serde_json::{Value, json};
 
 use super::watches::next;
 use crate::driver::Driver;
-use crate::scene::{Client, Scene, TIMEOUT, increment};
+use crate::scene::{Client, Scene, TIMEOUT, increment, verdict};
 
 const PASSWORD: &str = " p@ss:w/rd,ä+";
 const PASSWORD_IN_URL: &str = "%20p%40ss%3Aw%2Frd%2C%C3%A4+";
+/// No first attempt times out earlier: a client waits for 2 s, and gives the node 100 ms less.
+const ATTEMPT_TIME_MIN: Duration = Duration::from_millis(1900);
 
 pub(super) fn urls(scene: &Scene<'_>) -> Result<()> {
     let (port, closed) = (scene.ports[0], free_ports(1)?[0]);
@@ -121,15 +124,7 @@ pub(super) fn tls_and_credentials(scene: &Scene<'_>) -> Result<()> {
     let client = connect(&ada, &trust)?;
     // The first check of a password may outlast an attempt, which would leave a write in doubt.
     client.put(&key, "0")?;
-    // A forbidden call does not affect those beside it.
-    let ids: Result<Vec<_>> = (0..40)
-        .map(|call| client.send(increment(if call % 8 == 3 { "forbidden" } else { &key })))
-        .collect();
-    for (call, id) in ids?.into_iter().enumerate() {
-        // On a busy machine an attempt can time out, and the outcome is then rightly unknown.
-        let refusal = scene.driver.answer(id)?.err().unwrap_or_default();
-        assert_eq!(refusal["code"].as_str(), (call % 8 == 3).then_some("permission_denied"));
-    }
+    check_forbidden_calls(scene, &client, &key)?;
     assert_eq!(connect("", &trust)?.fails(increment(&key))?, "unauthenticated not_applied");
     assert_eq!(connect(&ada, "")?.fails(increment(&key))?, "tls not_applied");
     let own = secured.authority.sign_user("ada")?;
@@ -165,6 +160,24 @@ pub(super) fn tls_and_credentials(scene: &Scene<'_>) -> Result<()> {
     client.put(&key, "after")?;
     assert_eq!(next(scene, &watch)?, "put n after");
     client.stop(&watch)
+}
+
+/// A forbidden call is certainly not applied, and does not affect those beside it. Increments `key` 35 times.
+fn check_forbidden_calls(scene: &Scene<'_>, client: &Client<'_>, key: &str) -> Result<()> {
+    let (began, is_forbidden) = (Instant::now(), |call: usize| call % 8 == 3);
+    let ids: Result<Vec<_>> = (0..40)
+        .map(|call| client.send(increment(if is_forbidden(call) { "forbidden" } else { key })))
+        .collect();
+    for (call, id) in ids?.into_iter().enumerate() {
+        let refusal = scene.driver.answer(id)?.err().map(|error| verdict(&error));
+        // On a busy machine an attempt can time out, and the outcome is then rightly unknown.
+        let may_be_unknown = is_forbidden(call) && began.elapsed() >= ATTEMPT_TIME_MIN;
+        if !may_be_unknown || refusal.as_deref() != Some("permission_denied unknown") {
+            let expected = is_forbidden(call).then_some("permission_denied not_applied");
+            assert_eq!(refusal.as_deref(), expected, "call {call}");
+        }
+    }
+    Ok(())
 }
 
 /// A node with TLS and authentication. The user `ada` may read and write the keys of a scene.

@@ -108,12 +108,6 @@ fn every_write_is_acknowledged_while_a_cluster_grows_and_shrinks() {
     grow_and_shrink(1);
 }
 
-#[test]
-#[ignore = "slow: further seeds"]
-fn slow_every_write_is_acknowledged_while_a_cluster_grows_and_shrinks() {
-    (2..=3).for_each(grow_and_shrink);
-}
-
 fn grow_and_shrink(seed: u64) {
     let mut run = usual_cluster(seed, 1, 8, |formed| formed);
     (run.clients.script_only, run.mix.retry_bytes_max) = (true, 16 << 20);

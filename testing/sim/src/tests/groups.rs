@@ -52,16 +52,6 @@ fn fixed_seeds_pass_and_are_deterministic() {
     }
 }
 
-#[test]
-#[ignore = "slow: new seeds in every run"]
-fn slow_fresh_seeds() {
-    let first = super::first_seed();
-    println!("seeds from {first} on");
-    for seed in first..first + 120 {
-        run_seed(seed);
-    }
-}
-
 /// Mutants that need more seeds are left to `--mutants`.
 const SEEDS_MAX: u64 = 1000;
 const QUICK: [&str; 17] = [

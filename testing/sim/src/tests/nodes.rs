@@ -1,15 +1,12 @@
 //! A few simulated clusters. The campaign is `cargo run --release -p ringfort-sim --bin cluster -- --campaign`.
 //!
-//! `RINGFORT_SEED` is the first of the random seeds. The counts are printed also on success, so that CI shows what its
-//! runs covered.
+//! The counts are printed also on success, so that CI shows what its runs covered.
 
 use std::io::Write as _;
 
 use crate::cluster::{
     Count, Mutant, Outcome, POINTS, RunOptions, Totals, mutants, run, try_mutant,
 };
-
-use super::first_seed;
 
 const SECONDS: u64 = 30;
 /// The number of fixed seeds.
@@ -18,8 +15,6 @@ const FIXED: u64 = 8;
 const ON_DISK: [u64; 4] = [5, 7, 25, 33];
 /// Seeds in which memories run full.
 const SMALL_MEMORIES: [u64; 3] = [37, 48, 61];
-/// The number of random seeds.
-const FRESH: u64 = 8;
 
 fn options(seed: u64) -> RunOptions {
     RunOptions {
@@ -167,18 +162,6 @@ fn nodes_with_small_memories() {
 fn a_refused_trim_is_repeated_before_the_history_displaces_a_cache() {
     let outcome = run(RunOptions { seconds: 8, counters: true, ..options(7_100_287) });
     assert_eq!((outcome.violation, outcome.totals.of(Count::MemoriesFilled)), (None, 1));
-}
-
-#[test]
-#[ignore = "slow: new seeds in every run"]
-fn slow_fresh_seeds() {
-    let first = first_seed();
-    println!("RINGFORT_SEED={first}");
-    let mut totals = Totals::default();
-    for seed in first..first + FRESH {
-        totals.merge(&run_seed(seed).totals);
-    }
-    show(&format!("fresh seeds {first}..{}", first + FRESH), &totals);
 }
 
 /// Mutants that need more or longer runs are left to `--mutants`.

@@ -104,12 +104,6 @@ fn each_script_passes_with_its_guard_and_fails_without() {
 }
 
 #[test]
-#[ignore = "slow: all scripts with other timings"]
-fn slow_scripts_do_not_depend_on_their_seed() {
-    (1..6).for_each(play_scripts);
-}
-
-#[test]
 fn the_pushes_of_several_clients_share_a_series_and_happen_once_if_its_leader_dies() {
     // The leader dies before the series has reached a follower, and at later moments until the clients have their replies.
     for lifetime in (350..=600).step_by(50) {

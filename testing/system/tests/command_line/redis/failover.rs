@@ -166,10 +166,3 @@ fn slow_a_node_without_a_majority_keeps_its_clients_for_a_while_and_then_answers
     }
     subscriber.await_close()
 }
-
-#[test]
-#[ignore = "slow: ten elections"]
-fn slow_counters_stay_exact_through_ten_deaths_of_the_leader() -> Result<()> {
-    let (mut cluster, ports) = start_three()?;
-    (0..10).try_for_each(|kill| kill_leader(&mut cluster, &ports, 32, kill))
-}

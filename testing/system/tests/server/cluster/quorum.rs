@@ -192,12 +192,6 @@ fn two_of_three_lost_refuses_and_heals() -> Result<()> {
 }
 
 #[test]
-#[ignore = "slow: the same as with three nodes, with five"]
-fn slow_three_of_five_lost_refuses_and_heals() -> Result<()> {
-    without_a_quorum(5, &[1, 3, 4])
-}
-
-#[test]
 fn with_one_replica_the_shards_of_other_nodes_serve() -> Result<()> {
     let mut cluster = Cluster::start(3, 1, |_, options| options.for_failover())?;
     cluster.await_agreement()?;

@@ -13,29 +13,40 @@ jobs:
   slow-tests:
     name: ${{ matrix.part }}
     runs-on: ubuntu-24.04
-    timeout-minutes: 180
+    timeout-minutes: 90
     strategy:
       fail-fast: false
       matrix:
         # Each part of `cargo xtask slow-tests`, with the packages that it needs from Ubuntu and from conda-forge.
         include:
-          - part: tests
-            apt: btrfs-progs nginx-light prometheus strace
-            conda: minio-server redis-server=8.8
-          - part: texts
+          - part: tests-memory
+          - part: tests-server
+          - part: tests-redis
+            conda: redis-server=8.8
+          - part: tests-commands
+          - part: tests-simulator
           - part: campaign
+          - part: mirrors
+          - part: texts
           - part: faults
             apt: iproute2 nftables
           - part: memory
             apt: iproute2 nftables
           - part: lasting
             apt: iproute2 nftables
-          - part: jobs
-          - part: redis
-            apt: haproxy iproute2 python3-venv ruby-sidekiq
-            conda: valkey-server=9.1
+          - part: upgrade-faults
+            apt: iproute2 nftables
           - part: upgrade
+          - part: loads
+          - part: redis-suites
+            apt: iproute2 python3-venv
+            conda: valkey-server=9.1
+          - part: redis-queues
+            apt: haproxy python3-venv ruby-sidekiq
+            conda: valkey-server=9.1
           - part: sdks
+            apt: python3-venv
+          - part: sdk-packages
             apt: python3-venv
           - part: containers
           - part: chart
@@ -43,7 +54,7 @@ jobs:
           - part: package
             apt: debian-archive-keyring debootstrap systemd-container
           - part: rocksdb
-            apt: btrfs-progs libclang-dev nginx-light python3-venv strace
+            apt: btrfs-progs libclang-dev python3-venv strace
     steps:
       - uses: actions/checkout@v4
         with:

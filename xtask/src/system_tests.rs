@@ -17,22 +17,27 @@ const TARGETS: &str = "--package ringfort --package ringfort-system --package ri
 
 /// Builds the executable and the tests, and runs the tests. `arguments` go to the test harness.
 pub fn run(root: &Path, only_build: bool, arguments: &[OsString]) -> anyhow::Result<()> {
-    let tests = || {
-        let mut cargo = optimized_tests(root);
-        cargo.args(TARGETS.split(' '));
-        cargo
-    };
-    let executable = match std::env::var_os("RINGFORT_TEST_BINARY") {
-        Some(path) => std::path::absolute(path)?,
-        None => {
-            // Cargo builds the executables for the target `quick`. In one command, the server and the simulator are compiled side by side.
-            execute(tests().args(["--no-run", "--test", "quick"]))?;
-            keep_executables(&target_directory(root))?
-        }
-    };
-    let mut tests = tests();
+    let executable = executable(root)?;
+    let mut tests = tests(root);
     tests.args(only_build.then_some("--no-run")).env("RINGFORT_TEST_BINARY", executable);
     execute(tests.arg("--").args(arguments))
+}
+
+/// The executable to test: `RINGFORT_TEST_BINARY`, or else an optimized build.
+pub fn executable(root: &Path) -> anyhow::Result<PathBuf> {
+    if let Some(path) = std::env::var_os("RINGFORT_TEST_BINARY") {
+        return Ok(std::path::absolute(path)?);
+    }
+    // Cargo builds the executables for the target `quick`. In one command, the server and the simulator are compiled side by side.
+    execute(tests(root).args(["--no-run", "--test", "quick"]))?;
+    keep_executables(&target_directory(root))
+}
+
+/// `cargo test` for the system tests.
+pub fn tests(root: &Path) -> Command {
+    let mut cargo = optimized_tests(root);
+    cargo.args(TARGETS.split(' '));
+    cargo
 }
 
 /// `cargo test` with the optimization of `.cargo/optimized.toml`.

@@ -83,13 +83,14 @@ pub(crate) struct Options {
 }
 
 impl Options {
+    /// Has little time after the upgrade, because two executables have to be built.
     pub(crate) fn upgrading_from(commit: &str) -> Self {
-        Self { upgrade_from: Some(commit.to_owned()), ..Self::default() }
+        Self { upgrade_from: Some(commit.to_owned()), seconds: Some(180), ..Self::default() }
     }
 
     /// Has the time for a round of each kind.
     pub(crate) fn with_lasting_faults() -> Self {
-        Self { lasting: Some(Vec::new()), seconds: Some(1500), ..Self::default() }
+        Self { lasting: Some(Vec::new()), seconds: Some(1320), ..Self::default() }
     }
 
     pub(crate) fn with_little_memory() -> Self {

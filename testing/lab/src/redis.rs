@@ -21,10 +21,9 @@ pub(crate) fn run(root: &Path, options: &Options) -> anyhow::Result<()> {
     execute(Command::new(root.join(TASK)).args(&options.arguments))
 }
 
-/// Runs all slow tests of the harness, and returns the first failure.
-pub(crate) fn slow_tests(root: &Path) -> anyhow::Result<()> {
-    ["suites", "empty", "failover --faults kill-leader stop-connected"]
-        .map(|line| execute(Command::new(root.join(TASK)).args(line.split(' '))))
-        .into_iter()
-        .collect()
+/// Runs each of these commands of the harness, and returns the first failure.
+pub(crate) fn run_each(root: &Path, lines: &[&str]) -> anyhow::Result<()> {
+    let run = |line: &&str| execute(Command::new(root.join(TASK)).args(line.split(' ')));
+    let results = Vec::from_iter(lines.iter().map(run));
+    results.into_iter().collect()
 }

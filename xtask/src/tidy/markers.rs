@@ -198,15 +198,20 @@ pub(super) fn check(file: &TextFile) -> Vec<Finding> {
     findings
 }
 
-/// An ignored test must be one that a command selects: CI runs those that need something, and `slow-tests` those named `slow_`.
+/// An ignored test must be one that a command selects: CI runs those that need something, and `slow-tests` those named `slow_` in
+/// the packages that it builds.
 fn check_ignored(file: &TextFile, code: &str) -> Vec<Finding> {
-    const RULE: &str = "an ignored test is either `slow: why` with a name that starts with slow_, \
-                        or `needs what` without slow_ in its name";
+    const RULE: &str = "an ignored test is either `slow: why` with a name that starts with slow_, in testing/system, \
+                        testing/sim/src or testing/lab, or `needs what` without slow_ in its name";
+    const WITH_SLOW_TESTS: [&str; 3] = ["testing/system/", "testing/sim/src/", "testing/lab/"];
+    let may_be_slow = WITH_SLOW_TESTS.iter().any(|folder| file.path.starts_with(folder));
     let lines = Vec::from_iter(file.text.lines());
     let is_selected = |number: usize| {
         let name = lines.get(number + 1).unwrap_or(&"");
         match lines[number].trim().strip_prefix("#[ignore = \"") {
-            Some(reason) if reason.starts_with("slow: ") => name.contains("fn slow_"),
+            Some(reason) if reason.starts_with("slow: ") => {
+                may_be_slow && name.contains("fn slow_")
+            }
             Some(reason) if reason.starts_with("needs ") => !name.contains("slow_"),
             _ => false,
         }
@@ -268,7 +273,6 @@ mod tests {
             "let b = dbg!(a);",
             "unimplemented!(\"later\")",
             "#[ignore = \"slow\"]",
-            "#[ignore = \"slow: a campaign\"]\nfn campaign() {}",
             "#[ignore = \"needs root\"]\nfn a_slow_disk() {}",
             "// FIXME later",
             "//XXX: why",
@@ -286,10 +290,25 @@ mod tests {
             "not_todo!()",
             "let a = TODOS;",
             "let ignore = 1;",
-            "#[ignore = \"slow: a campaign\"]\nfn slow_campaign() {}",
             "#[ignore = \"needs root\"]\nfn a_full_disk() {}",
         ] {
             assert_eq!(findings(text), Vec::<String>::new(), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_slow_test_is_found_where_no_part_would_run_it() {
+        for (path, name, count) in [
+            ("testing/system/tests/a.rs", "slow_campaign", 0),
+            ("testing/system/tests/a.rs", "campaign", 1),
+            ("crates/x/src/a.rs", "slow_campaign", 1),
+        ] {
+            let text = format!("#[ignore = \"slow: a campaign\"]\nfn {name}() {{}}");
+            assert_eq!(
+                check(&TextFile { path: path.to_owned(), text }).len(),
+                count,
+                "{path}: {name}"
+            );
         }
     }
 

@@ -133,6 +133,9 @@ pub struct QuotaUsage {
     pub quota: Quota,
     #[prost(uint64, tag = 2)]
     pub used_bytes: u64,
+    /// Whether a shard is still counting, or has stopped reporting. Version 0.4.0 never sets this field.
+    #[prost(bool, tag = 3)]
+    pub is_estimate: bool,
 }
 
 /// How much more data a node can store.

@@ -42,6 +42,7 @@ const SLEEPS: &[(&str, &str)] = &[
     ("crates/backup/src/create.rs", "nothing announces the end of a restore"),
     ("crates/backup/src/manual.rs", "the interval of the signs of life"),
     ("crates/backup/src/restore/loader.rs", "the rate limit"),
+    ("crates/backup/src/restore/quotas.rs", "nothing announces the end of a quota's count"),
     ("crates/backup/src/target/s3/client.rs", "the pause before a retry"),
     ("crates/backup/src/target/s3/tests/server.rs", "the speed of a slow link"),
     ("crates/client/src/execution/endpoints.rs", "the pause before a retry"),

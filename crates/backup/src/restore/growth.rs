@@ -100,7 +100,8 @@ mod tests {
     fn with_quota(prefix: &'static str, used_bytes: u64, is_cache: bool) -> Description {
         let limit_bytes = Some(10_000);
         let quota = Quota { prefix: prefix.into(), limit_bytes, is_cache, ..Quota::default() };
-        Description { quotas: vec![QuotaUsage { quota, used_bytes }], ..Description::default() }
+        let quotas = vec![QuotaUsage { quota, used_bytes, is_estimate: false }];
+        Description { quotas, ..Description::default() }
     }
 
     #[test]

@@ -147,8 +147,10 @@ pub async fn prepare(restore: Restore<'_>) -> Result<Prepared<'_>, Error> {
                 range::count(&calls, description.shards, &mapping, restore.replaces).await?;
             needs.quotas.count_replaced(&calls, description.shards, &mapping).await?;
             // The usage may have changed while the backup was verified.
-            let quotas =
-                if quotas.is_empty() { quotas } else { calls.call(0, intent).await?.quotas };
+            let quotas = match quotas.is_empty() {
+                true => quotas,
+                false => quotas::await_counts(&calls, intent).await?.quotas,
+            };
             for warning in needs.quotas.check(&verified.manifest, expiry, &quotas, present)? {
                 (restore.observer)(Event::Warning(warning));
             }

@@ -4,10 +4,11 @@
 //! one quota, and at most 5% with 256 quotas.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use bytes::Bytes;
 use ringfort_request::quota::{self, Quota, Quotas, RECORD_BYTES};
-use ringfort_request::{ChangeKind, QuotaUsage};
+use ringfort_request::{ChangeKind, Description, Intent, QuotaUsage};
 
 use super::age::Expiry;
 use super::mapping::Mapping;
@@ -16,6 +17,25 @@ use super::sample::{RECORDS_MAX, Sample};
 use crate::Error;
 use crate::calls::Calls;
 use crate::format::{Entry, Manifest};
+
+const ASK_EVERY: Duration = Duration::from_millis(200);
+
+/// Describes the cluster once the usage of each quota that could refuse the restore is exact.
+pub(super) async fn await_counts(calls: &Calls<'_>, intent: Intent) -> Result<Description, Error> {
+    let began = calls.host.now();
+    loop {
+        let cluster: Description = calls.call(0, intent.clone()).await?;
+        let estimated = cluster.quotas.iter().filter(|it| it.is_estimate).map(|it| &it.quota);
+        let mut refusing = estimated.filter(|it| it.enforced_limit().is_some() && !it.evicts());
+        let Some(quota) = refusing.next().map(ToString::to_string) else { return Ok(cluster) };
+        if calls.host.now().since(began) >= calls.retry_timeout {
+            return Err(Error::Cluster(format!(
+                "the restore may not fit into the {quota}, whose usage is not known yet. Nothing was changed. Repeat the restore when `ringfort quota list` shows an exact usage"
+            )));
+        }
+        calls.host.sleep(ASK_EVERY).await;
+    }
+}
 
 /// What a restore writes below the prefixes of quotas.
 #[derive(Default)]
@@ -81,7 +101,7 @@ impl QuotaNeeds {
         replaced: Present,
     ) -> Result<Vec<String>, Error> {
         let mut warnings = Vec::new();
-        for QuotaUsage { quota, used_bytes } in present {
+        for QuotaUsage { quota, used_bytes, .. } in present {
             let position = self.quotas.position_of_prefix(&quota.prefix);
             let written = position.map_or(0, |at| self.samples[at].bytes(manifest, expiry));
             if written == 0 {
@@ -125,7 +145,7 @@ mod tests {
     fn shop(used_bytes: u64, is_cache: bool) -> [QuotaUsage; 1] {
         let quota =
             Quota { prefix: "shop/".into(), limit_bytes: Some(1000), is_cache, ..Quota::default() };
-        [QuotaUsage { quota, used_bytes }]
+        [QuotaUsage { quota, used_bytes, is_estimate: false }]
     }
 
     /// Restores `old/` into `shop/new/`. Each change is a kind, a number that names the key, the bytes that it counts, and a deadline.

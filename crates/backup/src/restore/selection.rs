@@ -98,9 +98,9 @@ impl<'a> Selection<'a> {
     /// The cluster does not describe its quotas and its free space.
     pub async fn growth(&self, database: u32) -> Result<Growth, Error> {
         let intent = Intent { restores: Some(keys::key(database, b"")), puts_controls: false };
-        let (_, cluster) =
-            Calls::open(self.restore.host, intent, self.restore.retry_timeout).await?;
-        Ok(Growth::new(database, cluster))
+        let (calls, _) =
+            Calls::open(self.restore.host, Intent::default(), self.restore.retry_timeout).await?;
+        Ok(Growth::new(database, super::quotas::await_counts(&calls, intent).await?))
     }
 
     /// Reads the keys whose names match, without their pages. `start` is empty, or [`Portion::next`].

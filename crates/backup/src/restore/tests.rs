@@ -39,6 +39,8 @@ struct Model {
     /// The next load takes this long, and is refused with this status.
     refusal: Cell<Option<(u64, u16)>>,
     quotas: Vec<QuotaUsage>,
+    /// So many descriptions still report the quotas as empty and uncounted. Each of them takes a minute.
+    uncounted: Cell<u32>,
     nodes: Vec<NodeCapacity>,
     /// The cluster has level 8 instead of level 7.
     is_upgraded: bool,
@@ -60,13 +62,20 @@ impl Model {
         let mut state = self.state.borrow_mut();
         match step {
             BackupStep::Describe(_) => {
+                let mut quotas = self.quotas.clone();
+                if self.uncounted.replace(self.uncounted.get().saturating_sub(1)) > 0 {
+                    self.age_ms.update(|age_ms| age_ms + MINUTE);
+                    for usage in &mut quotas {
+                        (usage.used_bytes, usage.is_estimate) = (0, true);
+                    }
+                }
                 let description = Description {
                     shards: 1,
                     feature_level: 7 + u32::from(self.is_upgraded),
                     clocks: Some(clocks(TAKEN + self.age_ms.get())),
                     value_bytes_max: 1 << 20,
                     request_bytes_max: 1 << 20,
-                    quotas: self.quotas.clone(),
+                    quotas,
                     nodes: self.nodes.clone(),
                     ..Description::default()
                 };
@@ -335,10 +344,29 @@ async fn expired_keys_need_no_room_in_a_quota() {
     let source = backup(&[put("shop/a", 30), put("shop/b", 90)]).await;
     let limit_bytes = Some(ringfort_request::quota::plain_usage("shop/a".len(), 0));
     let quota = Quota { prefix: "shop/".into(), limit_bytes, ..Quota::default() };
-    let model = Model { quotas: vec![QuotaUsage { quota, used_bytes: 0 }], ..Model::after(HOUR) };
+    let model =
+        Model { quotas: vec![QuotaUsage { quota, ..QuotaUsage::default() }], ..Model::after(HOUR) };
     let all = restore(Restore { with_expired: true, ..model.options(&source) }).await;
     assert!(all.unwrap_err().to_string().contains("does not fit"));
     restore(model.options(&source)).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_restore_waits_for_the_count_of_a_quota_that_could_refuse_it() {
+    let source = backup(&[put("shop/new/a", 9000)]).await;
+    let attempt = async |used_bytes, is_cache, uncounted: u32| {
+        let quota =
+            Quota { prefix: "shop/".into(), limit_bytes: Some(1000), is_cache, ..Quota::default() };
+        let quotas = vec![QuotaUsage { quota, used_bytes, is_estimate: false }];
+        let model = Model { quotas, uncounted: uncounted.into(), ..Model::after(HOUR) };
+        let result =
+            restore(Restore { prefix: "shop/new/".into(), ..model.options(&source) }).await;
+        assert_eq!(model.changes.borrow().is_empty(), result.is_err());
+        result.err().map(|error| error.to_string())
+    };
+    assert_eq!([attempt(0, false, 9).await, attempt(990, true, 999).await], [None, None]);
+    assert!(attempt(990, false, 9).await.unwrap().contains("does not fit"));
+    assert!(attempt(0, false, 999).await.unwrap().contains("is not known yet"));
 }
 
 const LEN: usize = 5000;

@@ -171,8 +171,11 @@ async fn describe(
     };
     let mut quotas = quotas::view::status(shell).await?.quotas;
     quotas.retain(|it| restored.as_ref().is_some_and(|range| it.quota.overlaps(range)));
-    let quotas =
-        quotas.into_iter().map(|it| QuotaUsage { quota: it.quota, used_bytes: it.used_bytes });
+    let quotas = quotas.into_iter().map(|it| QuotaUsage {
+        is_estimate: !it.is_exact(),
+        quota: it.quota,
+        used_bytes: it.used_bytes,
+    });
     // A damaged record must not prevent the backup or the restore that may be the way out.
     let (_, backups) = record::read(shell).await.unwrap_or_default();
     let encrypts_backups = shell.info().has_backup_key || backups.is_encrypting();

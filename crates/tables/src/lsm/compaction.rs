@@ -5,7 +5,7 @@ use std::sync::Arc;
 use lsm_tree::compaction::{Choice, CompactionStrategy, Leveled};
 use lsm_tree::{AbstractTree, AnyTree, SeqNo};
 
-use super::sweep::Sweep;
+use super::sweep::{self, Sweep};
 use super::{directory, layout};
 
 /// Size of a file that a compaction writes on a large disk. The first level below the newest files has
@@ -120,10 +120,11 @@ impl Due {
 fn has_bulky_flushes(tree: &AnyTree, limits: Limits) -> bool {
     let largest = |run: &layout::Run| {
         let flushed = run.files.iter().filter(|file| file.global_seqno() > 0);
-        flushed.map(|file| file.metadata.file_size).max()
+        flushed.map(layout::stored_bytes).max()
     };
-    let bytes: u64 = layout::runs(tree).iter().filter_map(largest).sum();
+    let runs = layout::runs(tree);
+    let bytes: u64 = runs.iter().filter_map(largest).sum();
     bytes > limits.file_bytes * u64::from(NEW_FILES_MAX)
-        && bytes > tree.disk_space() / BULKY_TREE_SHARE
+        && bytes > sweep::total_bytes(&runs) / BULKY_TREE_SHARE
         && bytes > directory::space(&tree.tree_config().path).free / BULKY_FREE_SHARE
 }

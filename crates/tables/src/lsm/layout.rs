@@ -19,6 +19,13 @@ pub(super) struct Run {
     pub(super) files: Vec<Table>,
 }
 
+/// The size of a file, except for its short table of contents. The library's own figure leaves out the index and the filter, which
+/// can be larger than the compressed rows.
+pub(super) fn stored_bytes(file: &Table) -> u64 {
+    let last = file.regions.metadata;
+    last.offset().0 + u64::from(last.size())
+}
+
 /// The runs of a tree, from the newest to the oldest.
 pub(super) fn runs(tree: &AnyTree) -> Vec<Run> {
     let version = tree.current_version();

@@ -68,7 +68,7 @@ impl Sweep {
     pub(super) fn of(tree: &AnyTree, is_merged: impl Fn(TableId) -> bool, level: u8) -> Self {
         let runs = layout::runs(tree);
         let merged = || files(&runs).filter(|file| is_merged(file.id()));
-        let bytes = merged().map(|file| file.metadata.file_size).sum();
+        let bytes = merged().map(layout::stored_bytes).sum();
         Self { pending: merged().map(Table::id).collect(), bytes, level }
     }
 
@@ -93,7 +93,7 @@ impl Sweep {
         by_end.sort_by_key(|file| file.metadata.key_range.max());
         let mut taken = 0;
         let last = by_end.iter().find(|file| {
-            taken += file.metadata.file_size;
+            taken += layout::stored_bytes(file);
             taken >= wanted
         });
         let cut = last.or(by_end.last())?.metadata.key_range.max().clone();
@@ -174,7 +174,7 @@ impl Step {
 impl Written {
     pub(super) fn bytes(&self) -> u64 {
         let all = self.merged.iter().chain(self.tails.values().flatten());
-        all.map(|file| file.metadata.file_size).sum()
+        all.map(layout::stored_bytes).sum()
     }
 }
 
@@ -182,13 +182,13 @@ fn files(runs: &[Run]) -> impl Iterator<Item = &Table> {
     runs.iter().flat_map(|run| &run.files)
 }
 
-fn total_bytes(runs: &[Run]) -> u64 {
-    files(runs).map(|file| file.metadata.file_size).sum()
+pub(super) fn total_bytes(runs: &[Run]) -> u64 {
+    files(runs).map(layout::stored_bytes).sum()
 }
 
 /// An upper bound for the size of the files that contain a cut: each run has at most one.
 fn edge_bytes(runs: &[Run]) -> u64 {
-    runs.iter().filter_map(|run| run.files.iter().map(|file| file.metadata.file_size).max()).sum()
+    runs.iter().filter_map(|run| run.files.iter().map(layout::stored_bytes).max()).sum()
 }
 
 fn last_level(tree: &AnyTree) -> u8 {

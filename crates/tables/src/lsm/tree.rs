@@ -421,7 +421,7 @@ fn files(tree: &AnyTree) -> Result<HashMap<u64, RowFile>, TableError> {
         let version = tree.current_version();
         let files = version.iter_tables().map(|table| {
             let change = Some(table.global_seqno()).filter(|change| *change > 0);
-            (table.id(), RowFile { bytes: table.metadata.file_size, change })
+            (table.id(), RowFile { bytes: layout::stored_bytes(table), change })
         });
         Ok(files.collect())
     })
@@ -459,7 +459,7 @@ fn ingest(
     if !files.is_empty() {
         guarded(|| layout::register(tree, &files))?;
     }
-    Ok(files.iter().map(|file| file.metadata.file_size).sum())
+    Ok(files.iter().map(layout::stored_bytes).sum())
 }
 
 #[cfg(test)]
@@ -497,6 +497,19 @@ mod tests {
             assert!(pinned <= 4200 * (change + 1), "{pinned} bytes after change {change}");
             assert!(view.runs < 4 && store.rows(Range::default()).count() == change * ROWS);
         }
+    }
+
+    #[test]
+    fn the_size_of_a_store_includes_its_indexes_and_filters() {
+        let home = tempfile::tempdir().unwrap();
+        let shared = Arc::new(Shared::new(LsmOptions::default(), u64::MAX));
+        let directory = OpenDirectory::new(&shared, &mut shared.lock(), home.path().to_owned());
+        let keys = Vec::from_iter((0..2000).map(|row| format!("{row:04}{}", "x".repeat(2000))));
+        let mut rows = keys.iter().map(|key| Change { key: key.as_bytes(), value: Some(b"1") });
+        let view = LsmTree::create(directory, TablesState::default(), &mut rows).unwrap().view();
+        let lengths = view.files.iter().map(|file| file.path.metadata().unwrap().len());
+        let (real, reported) = (lengths.sum::<u64>(), view.stats.bytes);
+        assert!((real * 99 / 100..=real).contains(&reported), "{reported} of {real} bytes");
     }
 
     #[test]

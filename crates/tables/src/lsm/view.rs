@@ -72,7 +72,7 @@ fn readers(tree: &AnyTree) -> (Box<Get>, Box<Scan>, TableStats) {
     }
     for table in version.iter_tables() {
         stats.files += 1;
-        stats.bytes += table.metadata.file_size;
+        stats.bytes += layout::stored_bytes(table);
         stats.rows += table.metadata.item_count;
     }
     let get = move |key: &[u8]| {

@@ -170,7 +170,10 @@ impl FileLog {
         let used_up = left <= self.options.exhausted_bytes();
         // Half of a start's short segment would leave nothing above what is kept for compaction.
         let kept = (self.chain.active().capacity / 2).max(self.options.exhausted_bytes() * 3 / 2);
-        let is_late = self.pool.ready() == 0 && left < kept;
+        // One put can fill that short segment. After a restart, there may be data whose deletion needs the space.
+        let is_short_restart = self.chain.active().capacity < self.options.segment_bytes
+            && self.chain.previous().is_some();
+        let is_late = self.pool.ready() == 0 && (left < kept || is_short_restart);
         let headroom = match why {
             None if is_late => Headroom::Pending,
             None => Headroom::Ample,

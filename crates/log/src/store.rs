@@ -99,8 +99,9 @@ pub enum Headroom {
     /// New segments can be created.
     #[default]
     Ample,
-    /// The next segment is not ready yet, and half of the current one is used. Writes that add data
-    /// should wait: if the segment cannot be created, the rest is needed to free space.
+    /// The next segment is not ready yet, and the current one is half used, or is the short segment of
+    /// a restart. Writes that add data should wait: if the segment cannot be created, the rest is
+    /// needed to free space.
     Pending,
     /// The last attempt to create a segment failed. The remaining space is for writes that free
     /// space, and for compaction records.

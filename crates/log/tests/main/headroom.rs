@@ -77,6 +77,22 @@ fn a_late_segment_is_reported_while_the_log_has_room() {
     assert_eq!(host.settle().headroom, [Headroom::Ample]);
 }
 
+/// Such a restart has only a short segment, which a single put could fill.
+#[test]
+fn after_a_restart_without_a_spare_file_puts_wait_for_a_whole_segment() {
+    for (is_full, outcome) in [(false, Headroom::Ample), (true, Headroom::Short)] {
+        let mut host = Host::fresh(1, small_options());
+        host.submit(Client::default().create(1));
+        while host.step(Some(Lane::Log)) {}
+        assert_eq!(host.said().headroom, []);
+        let (mut host, _) = restart(host);
+        assert_eq!(host.said().headroom, [Headroom::Pending]);
+        let used = host.disk.used();
+        host.disk.set_capacity(is_full.then_some(used));
+        assert_eq!(some_minutes(&mut host).headroom, [outcome]);
+    }
+}
+
 /// A log with a high target length. Only these entries of group 2 keep the oldest segment in use.
 fn held_back_by(entries: Vec<Entry>) -> (Host, Client, u64) {
     held_back_by_groups(vec![entries])

@@ -31,9 +31,9 @@ impl Connection {
     }
 
     /// Ends the connection. Its session becomes idle, and [`Sessions::poll_release`] frees a reply that the client has not read.
-    pub fn close(mut self, now: Monotonic, sessions: &mut Sessions) {
+    pub fn close(&mut self, now: Monotonic, sessions: &mut Sessions) {
         self.end_exchange(now, sessions, 0);
-        if let Some(download) = self.download {
+        if let Some(download) = self.download.take() {
             sessions.release_later(download.release());
         }
     }

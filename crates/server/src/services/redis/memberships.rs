@@ -1,4 +1,9 @@
-//! Takes a connection out of the node's tracking and subscribers, however the connection's task ends.
+//! Takes a connection out of the node's tracking and subscribers, and returns its session, however the connection's task ends.
+
+use std::cell::RefCell;
+
+use ringfort_listener::clock;
+use ringfort_redis::connection::{Connection, Sessions};
 
 use super::clients::Client;
 use super::pubsub::Broker;
@@ -9,10 +14,13 @@ pub(super) struct Memberships<'a> {
     pub(super) tracking: &'a Tracking,
     pub(super) broker: &'a Broker,
     pub(super) client: &'a Client,
+    pub(super) connection: &'a mut Connection,
+    pub(super) sessions: &'a RefCell<Sessions>,
 }
 
 impl Drop for Memberships<'_> {
     fn drop(&mut self) {
+        self.connection.close(clock::now(), &mut self.sessions.borrow_mut());
         if self.client.is_enrolled.get() {
             self.tracking.leave(self.client.id);
         }
@@ -28,6 +36,7 @@ mod tests {
     use std::panic::{AssertUnwindSafe, catch_unwind};
 
     use ringfort_auth::Peer;
+    use ringfort_redis::connection::{self, Action, Limits};
     use ringfort_redis::pubsub::Peers;
     use ringfort_types::{Monotonic, NodeNumber};
 
@@ -48,11 +57,22 @@ mod tests {
         broker.subscribers().join(client.id, &client.signals);
         client.has_mailbox.set(true);
         assert_eq!(is_member(), (true, true));
-        let task = AssertUnwindSafe(|| {
-            let _memberships = Memberships { tracking, broker, client };
+        let state = connection::Client { is_authenticated: true, ..connection::Client::default() };
+        let limits = Limits { value_bytes_max: 1 << 20, request_bytes_max: 1 << 20 };
+        let (connection, sessions) =
+            (&mut Connection::new(state, limits), &RefCell::new(Sessions::new(1)));
+        connection.input().extend_from_slice(b"SET k v\r\n");
+        let sent =
+            (0..9).find_map(|_| match connection.poll(now, &mut sessions.borrow_mut(), &|_| 0) {
+                Action::Send { request, .. } => Some(request.session),
+                _ => None,
+            });
+        let task = AssertUnwindSafe(move || {
+            let _memberships = Memberships { tracking, broker, client, connection, sessions };
             panic!("a broken invariant");
         });
         assert!(catch_unwind(task).is_err());
         assert_eq!(is_member(), (false, false));
+        assert_eq!(Some(sessions.borrow_mut().borrow(0).id), sent);
     }
 }

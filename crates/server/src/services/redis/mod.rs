@@ -10,7 +10,7 @@
 //! | `outbox` | its messages, if it is a subscriber |
 //! | `pubsub` | the subscribers of the node |
 //! | `tracking` | the invalidations of `CLIENT TRACKING` |
-//! | `memberships` | the guard that takes it out of both |
+//! | `memberships` | the guard that takes it out of both, and returns its session |
 //! | `activity`, `slow_log` | what its requests have done, for figures and logs |
 //! | `census`, `keyspace` | the numbers of keys for `INFO` |
 //! | `state`, `clients` | what all workers share, and the open connections of one worker |

@@ -48,11 +48,12 @@ pub(super) struct Session<'a, S, B> {
 impl<S: CommandHandles + Shards, B: Serving> Session<'_, S, B> {
     /// Serves the client until the connection is to be closed.
     pub(super) async fn run(&self, socket: &mut Socket) -> io::Result<()> {
-        let (redis, mut connection) = (self.shell.redis(), self.connect());
-        let _memberships =
-            Memberships { tracking: &redis.tracking, broker: &redis.broker, client: self.client };
-        let result = self.exchange(socket, &mut connection).await;
-        connection.close(clock::now(), &mut self.sessions.borrow_mut());
+        let (redis, connection) = (self.shell.redis(), &mut self.connect());
+        let (tracking, broker) = (&redis.tracking, &redis.broker);
+        let Self { client, sessions, .. } = *self;
+        let guard = Memberships { tracking, broker, client, connection, sessions };
+        let result = self.exchange(socket, guard.connection).await;
+        drop(guard);
         self.hasten_release();
         result
     }

@@ -28,29 +28,33 @@ pub struct Client {
 }
 
 /// How many replicas have synced all writes of a connection, as their leaders have reported.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Copies {
-    /// The database of the latest write, and the copies of that write. They also have the earlier writes of that database.
-    latest: Option<(u32, u32)>,
-    /// The fewest copies among the databases that were written before.
-    earlier: Option<u32>,
+    /// The latest report for each database, which also holds for the earlier writes of that database. 0: there is no report.
+    by_database: Vec<u8>,
 }
 
 impl Copies {
     /// `None`: no leader has reported a write.
     #[must_use]
-    pub fn fewest(self) -> Option<u32> {
-        self.latest.map(|(_, copies)| copies.min(self.earlier.unwrap_or(copies)))
+    pub fn fewest(&self) -> Option<u32> {
+        self.reported().map(|(_, copies)| copies).min()
+    }
+
+    /// Each database for which a leader has reported a write, with its copies.
+    pub fn reported(&self) -> impl Iterator<Item = (u32, u32)> {
+        let all = self.by_database.iter().zip(0..);
+        all.filter(|(copies, _)| **copies > 0)
+            .map(|(copies, database)| (database, (*copies).into()))
     }
 
     /// Takes [`RedisAnswer::copies`](ringfort_request::redis::RedisAnswer::copies).
     #[inline]
-    pub(super) fn note(&mut self, database: u32, copies: u32) {
+    pub fn note(&mut self, database: u32, copies: u32) {
         if copies > 0 {
-            if self.latest.is_some_and(|(latest, _)| latest != database) {
-                self.earlier = self.fewest();
-            }
-            self.latest = Some((database, copies));
+            let position = database as usize;
+            self.by_database.resize(self.by_database.len().max(position + 1), 0);
+            self.by_database[position] = copies.try_into().unwrap_or(u8::MAX);
         }
     }
 }
@@ -87,11 +91,11 @@ mod tests {
     #[test]
     fn a_later_write_vouches_only_for_the_earlier_writes_of_its_own_database() {
         let mut copies = Copies::default();
-        let steps = [(0, 0), (0, 1), (0, 2), (0, 0), (1, 3), (1, 3), (2, 1)];
+        let steps = [(0, 0), (0, 1), (0, 2), (0, 0), (1, 3), (1, 3), (2, 1), (2, 3), (0, 3)];
         let fewest = steps.map(|(database, count)| {
             copies.note(database, count);
             copies.fewest().unwrap_or(0)
         });
-        assert_eq!(fewest, [0, 1, 2, 2, 2, 2, 1]);
+        assert_eq!(fewest, [0, 1, 2, 2, 2, 2, 1, 2, 3]);
     }
 }

@@ -164,7 +164,13 @@ impl<S: CommandHandles + Shards, B: Serving> Session<'_, S, B> {
                 }
                 Action::Run(command, words) => {
                     let state = &mut connection.client;
-                    let running = commands::run(self.shell, self.client, state, command, &words);
+                    let running = commands::run(
+                        (self.shell, self.leaders),
+                        self.client,
+                        state,
+                        command,
+                        &words,
+                    );
                     let reply = Box::pin(running).await.unwrap_or_else(Reply::from);
                     self.apply_login(connection);
                     connection.handle_reply(&reply);

@@ -1,9 +1,9 @@
-//! Three nodes count their subscribers and connections like one server.
+//! Three nodes count their subscribers, connections and replicas like one server.
 
 use anyhow::Result;
-use ringfort_testkit::{RedisClient, wait_until};
+use ringfort_testkit::{Cluster, RedisClient, free_ports, wait_until};
 
-use super::support::{TIMEOUT, assert_begins, connect, expect, start_three};
+use super::support::{TIMEOUT, assert_begins, connect, expect, listening, start_three};
 
 #[test]
 fn every_node_counts_the_subscribers_and_connections_of_all_nodes() -> Result<()> {
@@ -100,4 +100,17 @@ fn the_subscribers_of_a_paused_node_count_until_that_node_has_to_close_them() ->
     connect([ports[0]])?[0]
         .call("SUBSCRIBE lock")
         .map(|reply| assert_begins(&reply, "*3 $9 subscribe"))
+}
+
+#[test]
+fn wait_counts_a_replica_that_has_received_the_writes_after_joining() -> Result<()> {
+    let ports = free_ports(2)?;
+    let change = |node: usize, options| listening(options, ports[node]);
+    let mut cluster = Cluster::prepare_growing(2, 2, change)?;
+    cluster.start_node(0)?;
+    let [mut client] = connect([ports[0]])?;
+    expect(&mut client, &[("SET a 1", "+OK"), ("SELECT 1", "+OK"), ("SET b 1", "+OK")])?;
+    expect(&mut client, &[("WAIT 1 10", ":0")])?;
+    cluster.start_node(1)?;
+    wait_until("the replica", TIMEOUT, || Ok((client.call("WAIT 1 10")? == ":1").then_some(())))
 }

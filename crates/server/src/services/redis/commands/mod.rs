@@ -12,23 +12,25 @@ mod stranded;
 mod table;
 mod this_node;
 mod tracking;
+mod wait;
 
 use bytes::Bytes;
+use ringfort_api::Serving;
 use ringfort_auth::Verb;
 use ringfort_redis::command::Command;
 use ringfort_redis::number::integer;
 use ringfort_redis::{Error, Reply, Result, connection};
-use ringfort_request::redis::keys;
 
 use self::arguments::{forbidden, lower, unsupported};
 pub(super) use self::sentinel::announce_losses;
 use super::clients::Client;
+use super::leader::Leaders;
 use super::pubsub::Kind;
-use crate::services::handles::{CommandHandles, HasRedis, NodeView};
+use crate::services::handles::{CommandHandles, HasRedis, Shards};
 
 /// Runs a command. The number of `words` fits the command's arity.
 pub(super) async fn run(
-    shell: &impl CommandHandles,
+    (shell, leaders): (&impl CommandHandles, &Leaders<impl Shards, impl Serving>),
     client: &Client,
     state: &mut connection::Client,
     command: &Command,
@@ -70,8 +72,8 @@ pub(super) async fn run(
         name @ "unsubscribe" => {
             Ok(pubsub::unsubscribe(shell, (client, state), (name, Kind::Channel), arguments))
         }
-        "wait" => wait(shell, state, arguments),
-        "waitaof" => waitaof(shell, state, arguments),
+        "wait" => wait::wait((shell, leaders), state, arguments).await,
+        "waitaof" => wait::waitaof((shell, leaders), state, arguments).await,
         name => Err(format!("ERR unknown command '{name}'").into()),
     }
 }
@@ -105,33 +107,4 @@ fn slowlog(shell: &impl HasRedis, client: &Client, arguments: &[Bytes]) -> Resul
         (name @ ("get" | "len" | "reset"), _) => Err(Error::arity(&format!("slowlog|{name}"))),
         (name, _) => Err(unsupported("SLOWLOG", name, "GET, LEN and RESET")),
     }
-}
-
-/// Every answered write is on a majority already, so nothing is left to wait for. The voters may have changed since the
-/// connection's writes, so the reply counts the followers in the smaller majority.
-fn wait(shell: &impl NodeView, state: &connection::Client, arguments: &[Bytes]) -> Result<Reply> {
-    integer(&arguments[0])?;
-    let not_a_time = |_| Error::of("ERR timeout is not an integer or out of range");
-    if integer(&arguments[1]).map_err(not_a_time)? < 0 {
-        return Err(Error::of("ERR timeout is negative"));
-    }
-    let (map, shard) = (shell.map(), keys::shard_of(state.database, shell.info().shards));
-    let followers = map.replicas(shard).iter().filter(|replica| replica.is_voter()).count() / 2;
-    let reported = state.copies.fewest().map_or(followers, |copies| copies as usize - 1);
-    Ok(Reply::count(followers.min(reported)))
-}
-
-/// The majority that has an answered write has synced that write. One of its replicas counts as the local one.
-fn waitaof(
-    shell: &impl NodeView,
-    state: &connection::Client,
-    arguments: &[Bytes],
-) -> Result<Reply> {
-    if !(0..=1).contains(&integer(&arguments[0])?) {
-        return Err(Error::of("ERR value is out of range, value must between 0 and 1"));
-    }
-    if !integer(&arguments[1]).is_ok_and(|replicas| replicas >= 0) {
-        return Err(Error::of("ERR value is out of range, must be positive"));
-    }
-    Ok(Reply::Array(vec![Reply::Integer(1), wait(shell, state, &arguments[1..])?]))
 }

@@ -278,6 +278,14 @@ impl ClusterMap {
         given_up.into_iter().map(|member| member.number).take(spare).collect()
     }
 
+    /// Whether a member is being drained, and has no replica left.
+    #[must_use]
+    pub fn is_drained(&self, number: NodeNumber) -> bool {
+        let mut replicas = self.groups().flat_map(|(_, placement)| placement.replicas());
+        self.member(number).is_some_and(|member| member.state == MemberState::Draining)
+            && !replicas.any(|replica| replica.id.node() == number)
+    }
+
     /// The nodes, converted for the placement functions. Those that are [vacated](Self::vacated) count as draining.
     #[must_use]
     pub fn placement_members(&self) -> Members {
@@ -286,6 +294,14 @@ impl ClusterMap {
             true => MemberState::Draining,
             false => member.state,
         })
+    }
+
+    /// Whether a member is being drained, and has no replica left.
+    #[must_use]
+    pub fn is_drained(&self, number: NodeNumber) -> bool {
+        let mut replicas = self.groups().flat_map(|(_, placement)| placement.replicas());
+        self.member(number).is_some_and(|member| member.state == MemberState::Draining)
+            && !replicas.any(|replica| replica.id.node() == number)
     }
 
     /// The nodes, converted for the placement functions, each in the state that a function gives it.
@@ -301,6 +317,14 @@ impl ClusterMap {
             !voter.quarantined && self.member(voter.id.node()).is_some_and(|node| !node.is_given_up)
         };
         placement.voters().filter(works).count() < placement.desired().nodes().len()
+    }
+
+    /// Whether a member is being drained, and has no replica left.
+    #[must_use]
+    pub fn is_drained(&self, number: NodeNumber) -> bool {
+        let mut replicas = self.groups().flat_map(|(_, placement)| placement.replicas());
+        self.member(number).is_some_and(|member| member.state == MemberState::Draining)
+            && !replicas.any(|replica| replica.id.node() == number)
     }
 
     /// The nodes, converted for the placement functions, with those that do not respond as such.

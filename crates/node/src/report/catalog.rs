@@ -61,10 +61,9 @@ pub(super) fn tasks(member: &Member, now: Monotonic) -> Vec<TaskView> {
         cause: task.cause,
         remedy: task.remedy,
     };
-    // The list may be a moment older than the map.
+    // The list may be a moment older than the map. An operator stops a node whose drain is done, so the map has to agree.
     let is_over = |task: &Task| {
-        let is_member = task.node.is_none_or(|number| map.member(number).is_some());
-        task.state == TaskState::Done && !is_member
+        task.state == TaskState::Done && task.node.is_some_and(|number| !map.is_drained(number))
     };
     member.tasks(now).iter().filter(|task| !is_over(task)).cloned().map(view).collect()
 }

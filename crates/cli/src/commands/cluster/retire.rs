@@ -65,21 +65,9 @@ pub(super) async fn run(arguments: &RetireArguments) -> Result<Exit, Failure> {
         wait::wait(&client, Goal::Drain(id), time_left(), format).await?;
         let look = async || {
             let now: ClusterReport = client.report().await?.0;
-            Ok(match member(&now, id.as_str()) {
-                _ if now.cluster_id != cluster.cluster_id => {
-                    Look::Waiting("only a node of another cluster answers".into())
-                }
-                // After a cancelled drain, the next restart of the node must not remove it.
-                Some(node) if node.replicas > 0 || node.state == NodeState::Active => {
-                    Look::Waiting(format!(
-                        "node {id} is no longer drained, so keep it running. Drain it again, or end this command"
-                    ))
-                }
-                Some(node) if !node.state.is_lost() => Look::Waiting(format!(
-                    "node {id} is drained. Take {} out of your load balancers, and stop the node",
-                    node.client
-                )),
-                _ => Look::Done(()),
+            Ok(match now.cluster_id == cluster.cluster_id {
+                true => look_for_stop(&now, id.as_str()),
+                false => Look::Waiting("only a node of another cluster answers".into()),
             })
         };
         polling::until(time_left(), format, look).await?;
@@ -102,6 +90,25 @@ pub(super) async fn run(arguments: &RetireArguments) -> Result<Exit, Failure> {
 
 fn member<'a>(cluster: &'a ClusterReport, id: &str) -> Option<&'a NodeView> {
     cluster.nodes.iter().find(|node| node.id == id && node.state != NodeState::Left)
+}
+
+/// Done when the node has stopped while it was drained. After a cancelled drain, a restart of the node must not remove it.
+fn look_for_stop(cluster: &ClusterReport, id: &str) -> Look<()> {
+    let Some(node) = member(cluster, id) else { return Look::Done(()) };
+    let mut drains = cluster.tasks.iter().filter(|task| task.kind == "drain");
+    // The state of a node that is down does not show its drain.
+    let has_drain = drains.any(|task| task.node.as_deref() == Some(id));
+    Look::Waiting(match node.state.is_lost() {
+        true if has_drain && node.replicas == 0 => return Look::Done(()),
+        true => format!("node {id} is down, but is not reported as drained"),
+        false if node.replicas > 0 || node.state == NodeState::Active => format!(
+            "node {id} is no longer drained, so keep it running. Drain it again, or end this command"
+        ),
+        false => format!(
+            "node {id} is drained. Take {} out of your load balancers, and stop the node",
+            node.client
+        ),
+    })
 }
 
 /// A client that still reaches the cluster after the stop, even if the retired node is its only endpoint.
@@ -197,6 +204,18 @@ mod tests {
         let reports = vec![serde_json::from_value(report).unwrap()];
         let survey = Survey { reports, ..Survey::default() };
         check_space(&serde_json::from_value(cluster).unwrap(), &survey, "b").is_ok()
+    }
+
+    #[test]
+    fn a_stopped_node_is_removed_only_if_its_drain_still_holds() {
+        let is_done = |replicas: u32, drained: &str| {
+            let cluster = json!({
+                "nodes": [{"id": "b", "state": "down", "replicas": replicas}],
+                "tasks": [{"kind": "drain", "node": drained, "state": "done"}],
+            });
+            matches!(look_for_stop(&serde_json::from_value(cluster).unwrap(), "b"), Look::Done(()))
+        };
+        assert_eq!([is_done(0, "b"), is_done(0, "c"), is_done(1, "b")], [true, false, false]);
     }
 
     #[test]

@@ -23,6 +23,13 @@ fn an_interrupted_retirement_continues_even_through_the_retired_node() {
         second.log_text().contains("stop the node")
     });
     other.ok("cluster drain n1 --cancel");
+    until("the cancellation", || {
+        let cluster = nodes.document(0, "/v1/cluster").unwrap();
+        let is_active = cluster["nodes"][1]["state"] == "active";
+        let is_done = cluster["tasks"].as_array().unwrap().iter().any(|it| it["state"] == "done");
+        assert!(!(is_active && is_done), "{cluster}");
+        is_active
+    });
     until("the end of that request", || second.log_text().contains("no longer drained"));
     other.ok("cluster drain n1 --wait --timeout 90s");
     nodes.kill(1).unwrap();

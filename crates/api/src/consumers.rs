@@ -206,13 +206,24 @@ impl<B: Keys> Consumer<'_, B> {
         budget.admit(bytes)
     }
 
-    /// Deletes a group, or without one the stream. Returns whether it existed.
-    pub(crate) async fn delete(&self, group: Bytes) -> Result<bool, Refusal> {
-        let consume = Consume::new(group, None);
+    /// Deletes a group, or without one the stream. Returns whether it existed. Each step requires `generation`, if that is given.
+    pub(crate) async fn delete(
+        &self,
+        group: Bytes,
+        generation: Option<u64>,
+    ) -> Result<bool, Refusal> {
+        let consume = Consume::new(group, generation.map(ConsumeStep::DeleteIf));
         let mut deleted: StreamDeleted = self.write(consume.clone(), Identity::None).await?.0;
+        if deleted.is_replaced {
+            return Err(replaced());
+        }
         let existed = deleted.existed;
         while deleted.is_unfinished {
             deleted = self.write(consume.clone(), Identity::None).await.map_err(partly)?.0;
+        }
+        if deleted.is_replaced {
+            let detail = "after this delete began, the stream was created again or restored, so the delete has stopped: look at the stream again";
+            return Err(Refusal::new(Code::Conflict, detail));
         }
         // The group may have been the last one that had not finished some messages. A caller who may only write leaves that to the consumers.
         if self.access.caller()?.check(Verb::Read, self.name.as_bytes()).is_ok() {

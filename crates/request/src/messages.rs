@@ -159,7 +159,10 @@ pub struct Consume {
     #[prost(bytes = "bytes", tag = 1)]
     pub group: Bytes,
     /// The step to execute. `None` deletes the group, or the whole stream if `group` is empty.
-    #[prost(oneof = "ConsumeStep", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 15, 16, 17")]
+    #[prost(
+        oneof = "ConsumeStep",
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 15, 16, 17, 18"
+    )]
     pub step: Option<ConsumeStep>,
     /// The wall clock of the node that took the request, or 0. The time only labels failures, and decides nothing.
     #[prost(uint64, tag = 14)]
@@ -192,7 +195,9 @@ impl Consume {
             Some(ConsumeStep::ClaimExisting(_) | ConsumeStep::Update(_)) => {
                 Some(FeatureLevel::GROUP_UPDATES)
             }
-            Some(ConsumeStep::SettleIf(_)) => Some(FeatureLevel::JOB_CONDITIONS),
+            Some(ConsumeStep::SettleIf(_) | ConsumeStep::DeleteIf(_)) => {
+                Some(FeatureLevel::JOB_CONDITIONS)
+            }
             _ => None,
         }
     }
@@ -243,6 +248,9 @@ pub enum ConsumeStep {
     /// As `Retry` or `Discard`, with a condition.
     #[prost(message, tag = 17)]
     SettleIf(SettleIf),
+    /// Deletes the group or the stream, unless the stream has another generation than this.
+    #[prost(uint64, tag = 18)]
+    DeleteIf(u64),
 }
 
 /// Retries or discards the first dead messages in a range of ids.

@@ -56,7 +56,8 @@ impl FeatureLevel {
     pub const PACKED_VALUES: Self = Self(8);
     /// A consumer group changes single settings, and a claim can require that its group exists.
     pub const GROUP_UPDATES: Self = Self(8);
-    /// A message can be looked up by its id, and a retry or a discard can require its state and the generation of its stream.
+    /// A message can be looked up by its id, and a retry or a discard can require its state. Both, and a delete, can require the generation
+    /// of the stream.
     pub const JOB_CONDITIONS: Self = Self(8);
     /// A user's old password can stay valid for a while after a change.
     pub const OLD_PASSWORDS: Self = Self(8);

@@ -140,13 +140,13 @@ impl<B: Keys> StreamsCaller<'_, B> {
             "Trim" => self.trim(decode(request)?).await?.encode_to_vec(),
             "DeleteStream" => {
                 let consumer = self.of(decode::<v1::StreamRequest>(request)?.stream)?;
-                v1::DeletedResponse { deleted: consumer.delete(Bytes::new()).await? }
+                v1::DeletedResponse { deleted: consumer.delete(Bytes::new(), None).await? }
                     .encode_to_vec()
             }
             "DeleteGroup" => {
                 let v1::GroupRequest { stream, group } = decode(request)?;
                 v1::DeletedResponse {
-                    deleted: self.of(stream)?.delete(streams::group(group.into())?).await?,
+                    deleted: self.of(stream)?.delete(streams::group(group.into())?, None).await?,
                 }
                 .encode_to_vec()
             }

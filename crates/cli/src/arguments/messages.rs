@@ -206,6 +206,9 @@ pub(crate) enum OneStreamCommand {
         /// Delete only this group, which ends its consumers
         #[arg(long, value_parser = NonEmptyStringValueParser::new())]
         group: Option<String>,
+        /// Delete nothing unless the stream has this generation, which `stream info -o json` prints
+        #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+        if_generation: Option<u64>,
     },
 }
 

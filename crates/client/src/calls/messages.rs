@@ -390,6 +390,17 @@ impl MessageStream<'_> {
         self.send(route, |answer: Answer| Ok(answer.deleted)).await
     }
 
+    /// Deletes a group, or without one the stream. Returns whether it existed. The call fails with `precondition_failed` if the stream
+    /// has another generation.
+    pub async fn delete_if(&self, group: Option<&str>, generation: u64) -> Result<bool, Error> {
+        let query = format!("?if_generation={generation}");
+        let route = match group {
+            Some(group) => Route::of_group(Method::DELETE, group, &query),
+            None => Route::new(Method::DELETE, query),
+        };
+        self.send(route, |answer: Answer| Ok(answer.deleted)).await
+    }
+
     pub(crate) fn name(&self) -> &Key {
         &self.name
     }

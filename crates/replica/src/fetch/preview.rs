@@ -103,7 +103,10 @@ impl Fetcher<'_> {
             }
             MessageAction::Consume(consume) => {
                 if consume.group.is_empty()
-                    && matches!(consume.step, None | Some(ConsumeStep::Trim(_)))
+                    && matches!(
+                        consume.step,
+                        None | Some(ConsumeStep::DeleteIf(_) | ConsumeStep::Trim(_))
+                    )
                 {
                     let oldest = self.preview(group, context, name, |queue| {
                         let ids = queue.stream.first..=queue.stream.last;

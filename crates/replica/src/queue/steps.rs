@@ -98,21 +98,25 @@ impl Queue<'_> {
             }
             Some(ConsumeStep::Trim(trim)) => self.trim(*trim)?.into(),
             Some(ConsumeStep::SettleDead(settle)) => self.settle_dead(name, *settle)?.into(),
-            None if name.is_empty() => {
+            Some(ConsumeStep::DeleteIf(generation)) if !self.has_generation(*generation) => {
+                let refused = StreamDeleted { is_replaced: true, ..StreamDeleted::default() };
+                return Ok(Some(refused.into()));
+            }
+            None | Some(ConsumeStep::DeleteIf(_)) if name.is_empty() => {
                 let is_unfinished = self.delete_stream()?;
                 return Ok(Some(
-                    StreamDeleted { existed: true, is_unfinished, is_sweeping: false }.into(),
+                    StreamDeleted { existed: true, is_unfinished, ..StreamDeleted::default() }
+                        .into(),
                 ));
             }
-            None if !self.stream.groups.contains(name) => StreamDeleted::default().into(),
-            None => {
+            None | Some(ConsumeStep::DeleteIf(_)) if !self.stream.groups.contains(name) => {
+                StreamDeleted::default().into()
+            }
+            None | Some(ConsumeStep::DeleteIf(_)) => {
                 let is_unfinished = self.delete_group(name)?;
-                StreamDeleted {
-                    existed: true,
-                    is_unfinished,
-                    is_sweeping: self.state().is_sweeping,
-                }
-                .into()
+                let is_sweeping = self.state().is_sweeping;
+                StreamDeleted { existed: true, is_unfinished, is_sweeping, is_replaced: false }
+                    .into()
             }
         };
         // Consumers complete a sweep whose request was interrupted.

@@ -212,12 +212,15 @@ pub struct Trimmed {
 
 /// The answer to one step of the delete of a stream or a group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[expect(clippy::struct_excessive_bools, reason = "the flags of a message are independent")]
 pub struct StreamDeleted {
     pub existed: bool,
     /// Whether the step has to be repeated.
     pub is_unfinished: bool,
     /// As in [`StreamState`].
     pub is_sweeping: bool,
+    /// The stream has another generation than the step requires, so nothing was deleted.
+    pub is_replaced: bool,
 }
 
 /// One page of a group's messages in one state, without their values.

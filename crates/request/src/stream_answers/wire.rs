@@ -250,6 +250,7 @@ impl From<StreamDeleted> for StreamAnswer {
             found,
             more: answer.is_unfinished,
             is_sweeping: answer.is_sweeping,
+            is_replaced: answer.is_replaced,
             ..Self::default()
         }
     }
@@ -261,6 +262,7 @@ impl From<StreamAnswer> for StreamDeleted {
             existed: !wire.found.is_empty(),
             is_unfinished: wire.more,
             is_sweeping: wire.is_sweeping,
+            is_replaced: wire.is_replaced,
         }
     }
 }
@@ -335,7 +337,12 @@ mod tests {
         has_bytes(Trimmed { stream, count: 3, is_unfinished: true }, b"\x10\x01\x28\x01\x78\x03");
         has_bytes(StreamDeleted::default(), b"");
         has_bytes(
-            StreamDeleted { existed: true, is_unfinished: true, is_sweeping: true },
+            StreamDeleted {
+                existed: true,
+                is_unfinished: true,
+                is_sweeping: true,
+                is_replaced: false,
+            },
             b"\x28\x01\x32\x01\x01\x68\x01",
         );
         has_bytes(

@@ -125,7 +125,10 @@ pub(super) async fn serve<B: Backend>(
     }
     let (limit, base64) = (number(&query, "limit", 1..=MESSAGES_MAX)?, query.base64()?);
     match route {
-        _ if is_delete => Ok(Reply::document(&json!({ "deleted": consumer.delete(group).await? }))),
+        _ if is_delete => {
+            let generation = required_generation(&query)?;
+            Ok(Reply::document(&json!({ "deleted": consumer.delete(group, generation).await? })))
+        }
         StreamRoute::Claim(..) => {
             let lease = query.text("lease")?.filter(|text| !text.is_empty());
             let lease =
@@ -159,6 +162,17 @@ pub(super) async fn serve<B: Backend>(
             items(&backend.budget(), read.items, rest, base64)
         }
     }
+}
+
+/// The condition of a delete. An empty value is refused, because an unset variable of a script must not remove the condition.
+fn required_generation(query: &Query) -> Result<Option<u64>, Refusal> {
+    let generation = number(query, "if_generation", 1..=u64::MAX)?;
+    if generation.is_none() && query.bytes("if_generation").is_some() {
+        return Err(invalid(
+            "the query parameter if_generation is empty: give the stream's generation",
+        ));
+    }
+    Ok(generation)
 }
 
 /// Answers a call of the gRPC service `Streams` that a router has passed on. Request and answer are the call's messages.

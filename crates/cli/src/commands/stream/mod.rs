@@ -90,13 +90,11 @@ async fn execute(command: &OneStreamCommand) -> Result<Exit, Failure> {
                 info::describe(&info)
             })?;
         }
-        OneStreamCommand::Delete { group, .. } => {
-            let delete = async || {
-                if let Some(group) = group {
-                    stream.delete_group(group).await
-                } else {
-                    stream.delete().await
-                }
+        OneStreamCommand::Delete { group, if_generation, .. } => {
+            let delete = async || match (group.as_deref(), *if_generation) {
+                (group, Some(generation)) => stream.delete_if(group, generation).await,
+                (Some(group), None) => stream.delete_group(group).await,
+                (None, None) => stream.delete().await,
             };
             if !connection.call(&client, delete).await? {
                 return Err(absent(if group.is_some() { "group" } else { "stream" }));

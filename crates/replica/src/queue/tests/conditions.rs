@@ -125,6 +125,21 @@ fn an_action_spares_a_later_stream_of_the_same_name() {
 }
 
 #[test]
+fn a_delete_takes_only_the_generation_that_it_names() {
+    let mut store = queue();
+    let generation = store.info().stream.generation;
+    let mut delete = |group: &'static str, generation: u64| {
+        let deleted = StreamDeleted::from(store.step(group, ConsumeStep::DeleteIf(generation)));
+        (deleted.existed, deleted.is_replaced)
+    };
+    for group in ["g", ""] {
+        assert_eq!(delete(group, generation + 1), (false, true));
+        assert_eq!(delete(group, generation), (true, false));
+        assert_eq!(delete(group, generation), (false, false));
+    }
+}
+
+#[test]
 fn a_remembered_answer_names_states_only_if_all_replicas_do() {
     for (level, named) in [(FeatureLevel::FLOOR, 0), (FeatureLevel::JOB_CONDITIONS, 1)] {
         let mut store = Store { level: Some(level), ..queue() };

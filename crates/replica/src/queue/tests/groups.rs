@@ -81,6 +81,7 @@ fn the_bytes_of_the_steps_of_level_8_never_change() {
             ConsumeStep::SettleIf(settle),
             b"\x0a\x01g\x8a\x01\x09\x08\x01\x12\x01\x02\x18\x03\x20\x05",
         ),
+        (ConsumeStep::DeleteIf(3), b"\x0a\x01g\x90\x01\x03"),
     ] {
         let consume = Consume::new("g".into(), Some(step));
         assert_eq!((&consume.encode_to_vec()[..], consume.level()), (bytes, Some(FeatureLevel(8))));

@@ -172,7 +172,14 @@ fn a_job_is_shown_by_its_id_and_is_changed_only_if_it_is_what_was_shown() {
     for line in ["discard s 1", "discard s --all", "retry s 1", "retry s --all"] {
         stream(&target, &format!("{line} {seen}")).exits(1).says("created again");
     }
+    for line in ["delete s --group default", "delete s"] {
+        stream(&target, &format!("{line} {seen}")).exits(1).says("created again");
+    }
     assert_eq!(info(&target)["groups"][0]["delayed"], 1);
+    let seen = format!("--if-generation {}", info(&target)["generation"]);
+    for line in ["delete s --group default", "delete s"] {
+        stream(&target, &format!("{line} {seen}")).exits(0);
+    }
 }
 
 #[test]

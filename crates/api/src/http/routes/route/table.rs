@@ -117,7 +117,7 @@ pub(super) const STREAM: RouteInfo = RouteInfo {
     methods: &[
         ("GET", &["after", "limit", "wait", "generation", "encoding"]),
         ("POST", &["ttl", "delay"]),
-        ("DELETE", &[]),
+        ("DELETE", &["if_generation"]),
     ],
 };
 
@@ -127,7 +127,7 @@ pub(super) const MESSAGE: RouteInfo =
 pub(super) const GROUP: RouteInfo = RouteInfo {
     path: "/v1/streams/{name}/groups/{group}",
     allow: "PUT, PATCH, DELETE",
-    methods: &[("PUT", &[]), ("PATCH", &[]), ("DELETE", &[])],
+    methods: &[("PUT", &[]), ("PATCH", &[]), ("DELETE", &["if_generation"])],
     ..STREAM
 };
 pub(super) const STREAM_SETTINGS: RouteInfo = RouteInfo {

@@ -448,12 +448,14 @@ mod tests {
 
     #[test]
     fn the_stored_form_of_level_8_is_read() {
-        let stored = r#"{"lacks_target":true,"lost":{"reason":"gone","remaining":{"node":"a",
+        let stored = r#"{"schedule":{"exclude":["cache/"]},
+            "lacks_target":true,"lost":{"reason":"gone","remaining":{"node":"a",
             "backup":{"name":"b","location":"/b.rfb","encrypted":true,"has_exclusions":true}}}}"#;
         let record: BackupsView = serde_json::from_str(stored).unwrap();
         let backup = &record.checked().unwrap().backup;
         assert!(record.lacks_target && backup.is_encrypted && backup.has_exclusions);
         assert_eq!(backup.location.as_deref(), Some("/b.rfb"));
+        assert_eq!(record.schedule.as_ref().unwrap().exclude, ["cache/"]);
         assert_eq!(record.lost.unwrap().reason, "gone");
     }
 

@@ -280,6 +280,7 @@ fn each_fixture_is_restored_with_all_its_keys() {
         ("large-v1", "", 7),
         ("dated-v1", "", 2),
         ("excluded-v3", "--partial", 1),
+        ("partial-excluded-v4", "--partial", 4),
     ] {
         shell.ok(&format!("backup restore f/{name}.rfb --into {name}/ --with-expired {options}"));
         assert_eq!(shell.items(&format!("{name}/")).len(), keys, "{name}");

@@ -1,4 +1,4 @@
-//! Data directories and a backup that have Redis databases and job queues.
+//! Data directories and backups that have Redis databases and job queues.
 //!
 //! Version 0.3.0 wrote the directories at feature level 6. It made the same kinds of writes twice: the `flushed` writes are in the engine's
 //! files, and the `logged` writes are only in the log. Then the node was killed. Each archive lacks the files of the clocks, so no time has
@@ -107,6 +107,30 @@ fn the_first_backup_of_level_7_is_restored() -> Result<()> {
     let [mut client] = connect([port])?;
     let script = "EVALSHA 59b6ab2fbe0ee4b25733de0f62e6cda4899ef8e9 0";
     expect(&mut client, &[("SELECT 5", "+OK"), ("XLEN stream", ":60"), (script, ":7")])
+}
+
+/// The full backup has journals, a field with a deadline, a consumer group with a clock, and a function. The changes after it are patches.
+#[test]
+fn the_first_backup_of_level_8_is_restored() -> Result<()> {
+    let (server, port) = start(|options| options)?;
+    let fixtures = ringfort_testkit::binary::workspace_dir()?.join("crates/backup/fixtures");
+    Shell::new(&fixtures, vec![server.port()]).ok("backup restore level8-v1 --with-expired");
+    let [mut client] = connect([port])?;
+    expect(
+        &mut client,
+        &[
+            ("FCALL flushed 0", "$7 flushed"),
+            ("SELECT 3", "+OK"),
+            ("BITCOUNT flushed.bits", ":9"),
+            ("PERSIST flushed.bits", ":1"),
+            ("HMGET flushed.hash 7 12", "*2 $7 patched $1 2"),
+            ("HLEN flushed.hash", ":400"),
+            ("LINDEX flushed.list 354", "$2 59"),
+            ("ZCARD flushed.zset", ":60"),
+            ("HPERSIST flushed FIELDS 2 field kept", "*2 :1 :-1"),
+            ("XPENDING stream flushed", "*4 :2 $3 1-7 $3 3-7"),
+        ],
+    )
 }
 
 /// One member of each object in an array.

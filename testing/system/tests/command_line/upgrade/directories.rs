@@ -1,4 +1,4 @@
-//! The directories that version 0.4.0 wrote at feature level 7, and `cluster.hold_upgrade` on the directories of each level.
+//! The directories that the versions 0.4.0 and 0.5.0 wrote at the feature levels 7 and 8, and `cluster.hold_upgrade` on the directories of each level.
 
 use anyhow::{Result, ensure};
 use ringfort_testkit::{RedisClient, Server, ServerOptions, free_ports};
@@ -14,6 +14,8 @@ const LEVEL_5: &[u8] = include_bytes!("../../../../testkit/fixtures/data-level5-
 const LEVEL_6: &[u8] = include_bytes!("../../../../testkit/fixtures/data-level6-memory.tar.gz");
 const MEMORY: &[u8] = include_bytes!("../../../../testkit/fixtures/data-level7-memory.tar.gz");
 const LSM: &[u8] = include_bytes!("../../../../testkit/fixtures/data-level7-lsm.tar.gz");
+const MEMORY_8: &[u8] = include_bytes!("../../../../testkit/fixtures/data-level8-memory.tar.gz");
+const LSM_8: &[u8] = include_bytes!("../../../../testkit/fixtures/data-level8-lsm.tar.gz");
 /// `root:fixture-password`
 const ROOT: &str = "Basic cm9vdDpmaXh0dXJlLXBhc3N3b3Jk";
 
@@ -62,6 +64,28 @@ fn upgrade(archive: &'static [u8], engine: &str) -> Result<()> {
         assert_eq!([&items[0]["value"], &items[1]], [&json!("new"), &json!(null)]);
     }
     finish_jobs(&mut client, &old)
+}
+
+#[test]
+fn the_directories_of_level_8_keep_everything() -> Result<()> {
+    for (archive, engine) in [(MEMORY_8, "memory"), (LSM_8, "lsm")] {
+        let redis_port = free_ports(1)?[0];
+        let server = on_archive(archive)
+            .set("storage.engine", engine)
+            .set("listen.redis", &format!("127.0.0.1:{redis_port}"))
+            .start()?;
+        let old = answers::read(server.data_dir())?;
+        compare(server.port(), &old["checks"])?;
+        let mut redis = RedisClient::connect(redis_port, None)?;
+        assert_eq!(redis.call("AUTH root fixture-password")?, "+OK");
+        assert_eq!(redis.call("SELECT 3")?, "+OK");
+        for part in ["flushed", "logged"] {
+            assert!(redis.call(&format!("FCALL {part} 0"))?.ends_with(part));
+            assert_eq!(redis.call(&format!("HPERSIST {part} FIELDS 2 field kept"))?, "*2 :1 :-1");
+        }
+        finish_jobs(&mut server.client().with_timeout(TIMEOUT), &old)?;
+    }
+    Ok(())
 }
 
 #[test]

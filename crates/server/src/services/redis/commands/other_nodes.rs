@@ -150,4 +150,9 @@ mod tests {
         let fixture = b"\xd2\x05\x0bdeny-events\xd2\x05\x02xE\xda\x05\x03ada";
         assert_eq!(question.encode_to_vec(), fixture);
     }
+
+    #[test]
+    fn the_words_of_the_questions_for_sentinels_never_change() {
+        assert_eq!([sentinels::QUESTION, stranded::QUESTION], ["address", "hosts"]);
+    }
 }

@@ -22,6 +22,7 @@ use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_util::io::{InspectReader, InspectWriter};
+use tokio_util::sync::CancellationToken;
 
 use super::clients::{Addresses, Description};
 use super::leader::Leaders;
@@ -66,7 +67,8 @@ struct Service<S, B> {
     releases: Notify,
     overdraft: Overdraft,
     tls: Option<Acceptor>,
-    phases: watch::Receiver<Phase>,
+    /// Cancelled when the node stops, and the time for the last replies is over.
+    closed: CancellationToken,
 }
 
 /// Serves Redis clients until the server stops, and the last connection is closed. `backend` records their requests.
@@ -86,7 +88,7 @@ pub(crate) async fn serve(
         tls: tls.map(|acceptor| acceptor.with_plain_refusal(NOT_TLS)),
         releases: Notify::new(),
         overdraft: Overdraft::default(),
-        phases: phases.clone(),
+        closed: CancellationToken::new(),
     });
     let (shell, mut tasks) = (&service.shell, JoinSet::new());
     shell.clients().counters.borrow_mut().connections_max = slots.served as u64;
@@ -102,13 +104,20 @@ pub(crate) async fn serve(
         tasks.spawn_local(commands::announce_losses(Rc::clone(shell)));
         tasks.spawn_local(census::run(Rc::clone(shell), Rc::clone(&service.leaders)));
     }
+    let stopping = async {
+        reached(phases, Phase::Stopping).await;
+        shell.clients().is_closing.set(true);
+        // The node has stopped naming itself as the master, but a client that it has named itself to would not ask again.
+        sleep(shell.redis().master.expects_clients_for(clock::now()).min(stop_timeout / 4)).await;
+    };
     let until = async {
         tokio::select! {
-            () = reached(phases, Phase::Stopping) => {}
+            () = stopping => {}
             () = service.release_answers() => {}
             () = service.check_clients() => {}
         }
-        tasks.spawn_local(close_all(Rc::clone(shell), PIPELINE_TIME.min(stop_timeout / 2)));
+        let grace = PIPELINE_TIME.min(stop_timeout / 2);
+        tasks.spawn_local(close_all(Rc::clone(shell), grace, service.closed.clone()));
     };
     let memory = shell.budget().connections();
     let serve_one = |stream, slot| {
@@ -133,9 +142,9 @@ pub(crate) async fn serve(
     .await;
 }
 
-async fn close_all(shell: Rc<impl HasRedis>, grace: Duration) {
-    shell.clients().is_closing.set(true);
+async fn close_all(shell: Rc<impl HasRedis>, grace: Duration, closed: CancellationToken) {
     sleep(grace).await;
+    closed.cancel();
     shell.clients().open.borrow().values().for_each(|client| client.close());
 }
 
@@ -188,7 +197,7 @@ impl<S: CommandHandles + Shards, B: Serving> Service<S, B> {
             shell.info().inflight_bytes,
             self.overdraft.clone(),
         );
-        if slot == Slot::Served && !shell.clients().is_closing.get() {
+        if slot == Slot::Served && !self.closed.is_cancelled() {
             shell.clients().counters.borrow_mut().accepted += 1;
             let description = Description::new(shell.redis().ids.next(), addresses, clock::now());
             let listed = shell.clients().add(description, Login::new(peer));
@@ -209,7 +218,7 @@ impl<S: CommandHandles + Shards, B: Serving> Service<S, B> {
         socket.close(LINGER_TIME).await
     }
 
-    /// `None`: the TLS handshake has failed, or the server stops.
+    /// `None`: the TLS handshake has failed, or has outlasted the stop of the server.
     async fn open(&self, stream: TcpStream) -> Option<(Reader, Writer, Peer)> {
         let Some(acceptor) = &self.tls else {
             let peer = peer_of(&stream);
@@ -218,7 +227,7 @@ impl<S: CommandHandles + Shards, B: Serving> Service<S, B> {
         };
         let (stream, peer) = tokio::select! {
             secured = handshake(acceptor, stream) => secured?,
-            () = reached(self.phases.clone(), Phase::Stopping) => return None,
+            () = self.closed.cancelled() => return None,
         };
         let (reader, writer) = tokio::io::split(stream);
         Some((self.counted_reader(reader), self.counted_writer(writer), peer))

@@ -2,8 +2,15 @@
 
 use std::net::SocketAddr;
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use ringfort_types::Monotonic;
 
 use crate::options::ServerOptions;
+
+/// How long a client may take to connect to the master that its Sentinel has named. Some clients load their certificates in that time.
+const CONNECT_TIME: Duration = Duration::from_secs(2);
 
 pub(super) struct Master {
     /// The names that `SENTINEL MASTERS` lists.
@@ -15,6 +22,8 @@ pub(super) struct Master {
     has_listener: bool,
     /// The address of the listener's socket, once the node serves Redis clients.
     pub(super) listening: OnceLock<SocketAddr>,
+    /// The [`Monotonic`] time until which clients that were sent to this node may still connect.
+    expects_until: AtomicU64,
 }
 
 impl Master {
@@ -35,6 +44,7 @@ impl Master {
                 .map(|(host, _)| host),
             has_listener: listen.redis.is_some(),
             listening: OnceLock::new(),
+            expects_until: AtomicU64::new(0),
         }
     }
 
@@ -47,8 +57,19 @@ impl Master {
         Some(format!("{host}:{port}"))
     }
 
+    /// The address to which a client is sent. The node then expects that client to connect.
+    pub(super) fn invite(&self, now: Monotonic, local: SocketAddr) -> (String, u16) {
+        self.expects_until.fetch_max((now + CONNECT_TIME).0, Ordering::Relaxed);
+        self.address(local)
+    }
+
+    /// How much longer clients that were sent to this node may take to connect.
+    pub(super) fn expects_clients_for(&self, now: Monotonic) -> Duration {
+        Duration::from_nanos(self.expects_until.load(Ordering::Relaxed).saturating_sub(now.0))
+    }
+
     /// The host and the port for a client whose connection has arrived at the address `local`.
-    pub(super) fn address(&self, local: SocketAddr) -> (String, u16) {
+    fn address(&self, local: SocketAddr) -> (String, u16) {
         let ip = local.ip().to_canonical();
         // A loopback address is useless to a client that has come from elsewhere.
         let is_loopback = |host: &str| {

@@ -32,6 +32,9 @@ use crate::services::handles::{CommandHandles, Shards};
 const MAILBOX_TIME: Duration = Duration::from_secs(5);
 /// A blocked command ends at most this long after its timeout. Usually the leader has ended the wait by then, and wakes no client in vain.
 const LATENESS_MAX: Duration = Duration::from_millis(30);
+/// Libraries prepare or test a connection with these commands, and then send the application's command without looking at the socket.
+const SETUP_COMMANDS: [&str; 10] =
+    ["auth", "client", "command", "config", "echo", "hello", "info", "ping", "role", "select"];
 
 pub(super) struct Session<'a, S, B> {
     pub(super) shell: &'a S,
@@ -40,7 +43,7 @@ pub(super) struct Session<'a, S, B> {
     /// Wakes the task that releases answers.
     pub(super) releases: &'a Notify,
     pub(super) client: &'a Client,
-    /// Whether the client has got a reply since the node began to stop.
+    /// Whether the client has got a reply since the node began to stop. The replies to [`SETUP_COMMANDS`] do not count.
     pub(super) has_last_reply: Cell<bool>,
     pub(super) escort: RefCell<Escort>,
 }
@@ -123,8 +126,10 @@ impl<S: CommandHandles + Shards, B: Serving> Session<'_, S, B> {
             if !defers {
                 self.write(socket, connection).await?;
             }
-            self.has_last_reply
-                .update(|has| has || has_output && self.shell.clients().is_closing.get());
+            if has_output && self.shell.clients().is_closing.get() {
+                let is_setup = SETUP_COMMANDS.contains(&self.client.description.borrow().command);
+                self.has_last_reply.update(|has| has || !is_setup);
+            }
             match action {
                 Action::Close => {
                     return timeout(MAILBOX_TIME, self.empty_mailbox(connection)).await?;

@@ -92,3 +92,27 @@ fn a_stopping_node_answers_one_more_command_and_then_closes_the_connection() -> 
         Ok(Some(()))
     })
 }
+
+/// A client sets its connection up with several round trips, and does not ask its Sentinels again if that fails.
+#[test]
+fn a_stopping_node_serves_a_client_to_which_it_has_named_itself_as_the_master() -> Result<()> {
+    // On a busy machine, the node's wait may end before the client has connected.
+    wait_until("a stopping node to serve a new client", TIMEOUT, || {
+        let (mut server, port) = start(|options| options.set("server.workers", "1"))?;
+        let mut sentinel = RedisClient::connect(port, None)?;
+        let question = "SENTINEL GET-MASTER-ADDR-BY-NAME mymaster";
+        wait_until("a master", TIMEOUT, || {
+            Ok(sentinel.call(question)?.contains(&port.to_string()).then_some(()))
+        })?;
+        server.signal(Signal::TERM)?;
+        wait_until("the stop", TIMEOUT, || Ok(sentinel.call("DBSIZE").is_err().then_some(())))?;
+        let Ok(mut client) = RedisClient::connect(port, None) else { return Ok(None) };
+        let setup = ["HELLO 2", "CLIENT SETNAME app", "SELECT 1", "PING"];
+        let served = setup.into_iter().try_for_each(|command| client.call(command).map(drop));
+        let Ok(reply) = served.and_then(|()| client.call("INCR count")) else { return Ok(None) };
+        ensure!(reply == ":1" && client.call("INCR count").is_err());
+        drop((client, sentinel));
+        ensure!(server.wait()?.success());
+        Ok(Some(()))
+    })
+}

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use ringfort_listener::clock;
 use ringfort_redis::connection::error_of;
 use ringfort_redis::pubsub::SWITCHES;
 use ringfort_redis::{Error, Reply, Result};
@@ -27,7 +28,7 @@ pub(super) async fn sentinel(
     arguments: &[Bytes],
 ) -> Result<Reply> {
     let (settings, local) = (&shell.redis().master, client.description.borrow().local_address);
-    let own = async || is_ready(shell).await.then(|| settings.address(local));
+    let own = async || is_ready(shell).await.then(|| settings.invite(clock::now(), local));
     let subcommand = lower(&arguments[0]);
     if let [_, name] = arguments {
         client.description.borrow_mut().master_name = Some(arguments::name("Master names", name)?);
@@ -129,7 +130,8 @@ fn announce(shell: &impl HasRedis, hosts: Option<&BTreeSet<String>>) {
             (None, Some(hosts)) if hosts.contains(&stranded::host_of(&own)) => &settings.names[..],
             _ => continue,
         };
-        let ((ip, port), mut messages) = (settings.address(own.local_address), Vec::new());
+        let ((ip, port), mut messages) =
+            (settings.invite(clock::now(), own.local_address), Vec::new());
         for name in names {
             let words =
                 ["message".into(), SWITCHES.into(), format!("{name} 0.0.0.0 0 {ip} {port}")];

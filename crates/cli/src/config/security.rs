@@ -151,11 +151,11 @@ fn secret_warnings(settings: &Settings) -> Vec<String> {
 
 fn unfit_password_file(settings: &Settings) -> Option<String> {
     let path = settings.auth.root_password_file.as_ref()?;
-    if is_password_file_spent(path, &settings.node.data_dir) {
+    if is_password_file_spent(path, &settings.node.data_dir, &settings.cluster) {
         return None;
     }
     let why = unfit_file(path, |bytes| text_file::only_line(bytes).map(drop))?;
-    let advice = "; a node needs it until authentication is on in its data directory, and a node that joins can do without the setting";
+    let advice = "; a node that may form a cluster needs it until authentication is on in its data directory";
     Some(if path.exists() { why } else { why + advice })
 }
 

@@ -22,6 +22,8 @@ const UNCONFIRMED: &str =
 const OUTDATED: &str = "this node has not reached the leader of the catalog within security.auth_staleness, so its users and \
     roles may be outdated: use another node, or start a majority of the nodes";
 const NOT_ENABLED: &str = "authentication is being turned on for security.root_password_file; the log says what it waits for";
+const NO_PASSWORD: &str = "security.root_password_file does not exist, and the cluster has never had authentication on: create that \
+    file and restart this node, or turn authentication on through another node";
 const EXPOSED: &str = "authentication is off, and other machines can reach this node: turn it on through another node, or set \
     security.insecure = true";
 const MALFORMED: &str = "the users and roles in the catalog are malformed";
@@ -32,6 +34,8 @@ pub(crate) struct AccountsCopy {
     pub(crate) options: AuthOptions,
     /// From `security.root_password_file`.
     pub(crate) first_password: Option<PasswordHash>,
+    /// That file is missing, so the node relies on its cluster to have authentication on.
+    lacks_first_password: bool,
     /// From `ringfort auth reset-root`.
     pub(crate) reset: Option<PasswordHash>,
     /// That password is not in the catalog yet.
@@ -56,9 +60,11 @@ struct State {
 impl AccountsCopy {
     /// Reads the files that the settings name, and those of the data directory.
     pub(crate) fn open(options: &ServerOptions) -> Result<Self, StartError> {
+        let cluster = &options.cluster;
         let (data_dir, options) = (options.node.data_dir.clone(), options.auth.clone());
         let file = options.root_password_file.as_deref();
-        let unspent = file.filter(|file| !files::is_password_file_spent(file, &data_dir));
+        let unspent = file.filter(|file| !files::is_password_file_spent(file, &data_dir, cluster));
+        let lacks_first_password = file != unspent && !files::has_had_authentication(&data_dir);
         let first_password = unspent.map(read_password).transpose();
         let first_password = first_password.map_err(setting("security.root_password_file"))?;
         let reset = files::read_reset(&data_dir).map_err(setting("node.data_dir"))?;
@@ -74,6 +80,7 @@ impl AccountsCopy {
             ),
             options,
             first_password,
+            lacks_first_password,
             is_resetting: reset.is_some().into(),
             reset,
             changing: Default::default(),
@@ -141,6 +148,9 @@ impl AccountsCopy {
             }
             Some(_) if self.first_password.is_some() && !accounts.was_enabled => {
                 Trust::never(NOT_ENABLED)
+            }
+            Some(_) if self.lacks_first_password && !accounts.was_enabled => {
+                Trust::never(NO_PASSWORD)
             }
             Some(_) if self.options.is_required => Trust::never(EXPOSED),
             Some(_) => Trust::ALWAYS,

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use ringfort_auth::{Accounts, PasswordHash};
 use ringfort_cluster::control::{CATALOG_FILE, CatalogCopy};
 
+use crate::options::ClusterOptions;
 use crate::shell::directory::data_dir::{AUTH_MARKER, DataDir, DataDirError};
 use crate::shell::directory::identity::{self, node_id_of};
 
@@ -36,17 +37,22 @@ pub fn reset_root(data_dir: &Path, hash: &PasswordHash) -> Result<(), ResetError
     Ok(written.map_err(|source| DataDirError::Unusable { path: data_dir.to_owned(), source })?)
 }
 
-/// Whether `security.root_password_file` was deleted after it has done its work: the data directory shows that authentication is on,
-/// or has been.
+/// Whether `security.root_password_file` is missing, and the node can start without that file: the node gets the users from the cluster
+/// that it joins, or the file has done its work.
 #[must_use]
-pub fn is_password_file_spent(file: &Path, data_dir: &Path) -> bool {
+pub fn is_password_file_spent(file: &Path, data_dir: &Path, cluster: &ClusterOptions) -> bool {
+    let joins = cluster.replace.is_some() || cluster.expected() == 0;
+    matches!(file.try_exists(), Ok(false)) && (joins || has_had_authentication(data_dir))
+}
+
+/// Whether the data directory shows that authentication is on, or has been.
+pub(super) fn has_had_authentication(data_dir: &Path) -> bool {
     // If the catalog cannot be read, the start asks for the file.
     let was_enabled = || {
         let catalog = CatalogCopy::decode(&fs::read(data_dir.join(CATALOG_FILE)).ok()?).ok()?;
         Some(Accounts::from_bytes(&catalog.accounts()?.1.content)?.was_enabled)
     };
-    matches!(file.try_exists(), Ok(false))
-        && (data_dir.join(AUTH_MARKER).exists() || was_enabled() == Some(true))
+    data_dir.join(AUTH_MARKER).exists() || was_enabled() == Some(true)
 }
 
 pub(super) fn read_reset(data_dir: &Path) -> Result<Option<PasswordHash>, String> {

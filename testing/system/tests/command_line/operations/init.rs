@@ -3,7 +3,7 @@
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-use ringfort_testkit::command_line::{command_in, run_in};
+use ringfort_testkit::command_line::{command_in, finish, run_in};
 use ringfort_testkit::{Process, free_port_range};
 
 use crate::command_line::backup::support::until;
@@ -43,6 +43,7 @@ fn three_secured_nodes_start_from_the_files_and_one_is_replaced() {
 
     run("cluster retire b --yes").exits(3).says("add a node first");
     run_in(home, "init --add d=127.0.0.4 --zones y").exits(0);
+    std::fs::remove_file(home.join("cluster/nodes/d/root.password")).unwrap();
     let _new = start(home, "d");
     until("the new node", || run("cluster nodes").text().contains("127.0.0.4"));
     run("cluster retire c --yes").exits(3).says("--accept-zone-risk");
@@ -115,4 +116,19 @@ fn wrong_arguments_write_nothing_and_no_file_is_overwritten() {
         run_in(home, &format!("init {wrong}")).exits(2);
     }
     assert_eq!((key(), names(&home.join("cluster/nodes"))), (before, vec!["a".to_owned()]));
+}
+
+#[test]
+fn only_a_node_that_may_form_the_cluster_needs_the_root_password() {
+    let home = tempfile::tempdir().unwrap();
+    let home = home.path();
+    run_in(home, "init a=127.0.0.1 b=127.0.0.2 c=127.0.0.3 --config-dir . --data-dir data")
+        .exits(0);
+    let own = home.join("cluster/nodes/c");
+    std::fs::remove_file(own.join("root.password")).unwrap();
+    let refused = run_in(&own, "check-config ringfort.toml").exits(2);
+    assert!(refused.text().contains("root.password cannot be read"), "{refused:?}");
+    let mut replacing = command_in(&own, "check-config ringfort.toml");
+    replacing.env("RINGFORT_CLUSTER__REPLACE", "c");
+    finish(replacing, b"").exits(0);
 }

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use ringfort_status::ConditionView;
 use ringfort_status::backups::{
     BackupClock, BackupRun, BackupsView, HEAD_START_MS, SETTLING_TIME, Schedule, ScheduledBackup,
 };
+use ringfort_status::{ConditionView, NodeState};
 use ringfort_types::{Monotonic, format_duration};
 
 use super::proof::{Action, Prover, Standing, Unchanged};
@@ -108,6 +108,12 @@ impl Situation<'_> {
         self.nodes.iter().filter(|it| !it.state.is_absent()).map(|it| &*it.node)
     }
 
+    /// The node whose run is under way according to the record, if that node is no longer a member.
+    fn removed_runner(&self) -> Option<&str> {
+        let members = self.nodes.iter().filter(|it| it.state != NodeState::Left);
+        self.record.runner().filter(|runner| members.clone().all(|it| it.node != *runner))
+    }
+
     fn can_run(&self) -> bool {
         self.has_target && self.hung_runs < HUNG_RUNS_MAX
     }
@@ -163,6 +169,9 @@ impl Scheduler {
             // Without a result, the run was cancelled, or an earlier process had begun it.
             let (node, result) = (self.node.clone(), self.result.clone());
             return Some(Step::Change(Change::End { node, result }));
+        }
+        if let Some(node) = situation.removed_runner() {
+            return Some(Step::Change(Change::End { node: node.to_owned(), result: None }));
         }
         (self.result, self.reported) = (None, None);
         situation.can_run().then(|| self.claim(situation, view, due_since))?.map(Step::Change)

@@ -40,7 +40,7 @@ pub struct BackupsView {
     pub gap_reason: Option<String>,
     /// Why the older backups were not deleted the last time.
     pub retention_problem: Option<String>,
-    /// No node has had a target since the schedule was last set. This is stored from feature level 8.
+    /// The schedule is on, and no node has a target. This is stored from feature level 8.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub lacks_target: bool,
     /// Only in answers: the present time, by the same clock as the other times. A time of 0 is unknown.

@@ -74,7 +74,7 @@ impl BackupsView {
         all.extend(self.manual.iter().filter_map(|backup| backup.problem(now_ms)));
         if self.lacks_target && self.active().is_some() {
             all.push(problem(
-                "no node has the setting backup.target, so the schedule makes no backup yet",
+                "no node has the setting backup.target, so the schedule makes no backup",
                 "set backup.target on the nodes, and restart them one at a time",
             ));
         } else if self.due_ms(now_ms).is_some_and(|due| due > 0 && now_ms > due + MINUTE) {

@@ -5,6 +5,7 @@
 use std::time::Instant;
 
 use ringfort_client::{Client, Endpoint};
+use ringfort_status::diagnostics::DiagnosticsReport;
 use ringfort_status::doctor::Survey;
 use ringfort_status::{ClusterReport, NodeState, NodeView, Room};
 use ringfort_types::request::ClusterChange;
@@ -41,6 +42,7 @@ pub(super) async fn run(arguments: &RetireArguments) -> Result<Exit, Failure> {
     let survey = survey::take(connection, Depth::Figures).await?;
     let edits = edits(&survey, id.as_str(), node);
     if let Some(node) = node {
+        check_backups(&cluster, &survey, id.as_str())?;
         // A drain that has begun reports a lack of space by itself.
         if node.state != NodeState::Draining {
             check_space(&cluster, &survey, id.as_str())?;
@@ -127,6 +129,31 @@ fn with_other_nodes(
     connection.waiting_client_at(&access)
 }
 
+/// Refuses to retire the only node that can make the scheduled backups. If a node does not answer, the status warns after the removal instead.
+fn check_backups(cluster: &ClusterReport, survey: &Survey, id: &str) -> Result<(), Failure> {
+    let has_target =
+        |node: &str| Some(setting(report_of(survey, node)?, "backup.target").is_some());
+    let is_scheduled = cluster.backups.as_ref().is_some_and(|record| record.active().is_some());
+    let mut others = cluster.nodes.iter().filter(|it| it.id != id && it.state != NodeState::Left);
+    if is_scheduled
+        && has_target(id) == Some(true)
+        && others.all(|it| has_target(&it.id) == Some(false))
+    {
+        return Err(Failure::not_done(format_args!(
+            "only node {id} has backup.target, so the scheduled backups would stop: give another node the [backup] settings of node {id} and restart that node, or run `ringfort backup schedule --off`; nothing was changed"
+        )));
+    }
+    Ok(())
+}
+
+fn report_of<'a>(survey: &'a Survey, id: &str) -> Option<&'a DiagnosticsReport> {
+    survey.reports.iter().find(|report| report.node == id)
+}
+
+fn setting<'a>(report: &'a DiagnosticsReport, name: &str) -> Option<&'a str> {
+    report.settings.get(name)?.as_str()
+}
+
 /// Refuses if the keys and values alone do not fit on the other nodes. The cluster checks each move exactly, but only when that move is due.
 fn check_space(cluster: &ClusterReport, survey: &Survey, id: &str) -> Result<(), Failure> {
     let others = cluster.nodes.iter().filter(|node| node.id != id);
@@ -153,7 +180,7 @@ fn check_space(cluster: &ClusterReport, survey: &Survey, id: &str) -> Result<(),
 
 /// The most bytes that a node can receive. A figure that is unknown refuses nothing here, and is left to the check of each move.
 fn space(cluster: &ClusterReport, survey: &Survey, node: &NodeView) -> u64 {
-    let report = survey.reports.iter().find(|report| report.node == node.id);
+    let report = report_of(survey, &node.id);
     let Some(report) = report.filter(|_| node.evicts != Some(true)) else { return u64::MAX };
     let free = |room: Option<Room>| {
         room.map_or(u64::MAX, |room| room.free_bytes.saturating_sub(room.reserve_bytes))

@@ -7,7 +7,7 @@ use ringfort_listener::clock;
 use ringfort_node::Wait;
 use ringfort_request::{Code, Context, Refusal};
 use ringfort_status::backups::{BackupsView, ScheduleUpdate};
-use ringfort_types::FeatureLevel;
+use ringfort_types::{FeatureLevel, Monotonic};
 
 use super::record;
 use crate::services::cluster::changes::before;
@@ -26,7 +26,7 @@ pub(crate) async fn answer(
     {
         check_exclusions(shell, context, words).await?;
     }
-    let lacks_target = new.is_some() && !may_have_target(shell, context).await?;
+    let lacks_target = new.is_some() && !may_have_target(shell, context.deadline).await?;
     let set = |record: &mut BackupsView, now_ms| {
         if let Some(update) = &new {
             record.set_schedule(update.applied_to(record.schedule.as_ref()), now_ms);
@@ -59,7 +59,10 @@ async fn check_exclusions(
 }
 
 /// Whether a node has a target. A node that does not answer may have a target.
-async fn may_have_target(shell: &impl Members, context: &Context) -> Result<bool, Refusal> {
+pub(super) async fn may_have_target(
+    shell: &impl Members,
+    deadline: Monotonic,
+) -> Result<bool, Refusal> {
     if shell.info().has_backup_target {
         return Ok(true);
     }
@@ -67,6 +70,6 @@ async fn may_have_target(shell: &impl Members, context: &Context) -> Result<bool
         serde_json::from_slice::<serde_json::Value>(figures)
             .is_ok_and(|figures| figures["settings"]["backup.target"].is_null())
     };
-    let answers = inquiries::ask_others(shell, context, Inquiry::Figures).await?;
+    let answers = inquiries::ask_others(shell, deadline, Inquiry::Figures).await?;
     Ok(!answers.iter().all(|(_, answer)| answer.as_ref().is_ok_and(lacks_target)))
 }

@@ -9,11 +9,13 @@ use ringfort_listener::clock;
 use ringfort_node::Member;
 use ringfort_request::Refusal;
 use ringfort_status::backups::BackupsView;
+use ringfort_types::Monotonic;
 use tokio::sync::watch;
 use tokio::time::Interval;
 
 use super::record;
 use super::run::{Run, open_target};
+use super::schedule::may_have_target;
 use super::thread::{Thread, Threads};
 use crate::options::BackupOptions;
 use crate::phase::{Phase, reached};
@@ -21,6 +23,8 @@ use crate::services::handles::{Members, MirrorHandles};
 use crate::services::mirror::lacks_copy;
 
 const CHANGE_TIME: Duration = Duration::from_secs(5);
+/// How often the nodes are asked for their targets while the members stay the same. A node can lose its target in a restart.
+const ASK_EVERY: Duration = Duration::from_secs(10);
 
 /// Executes the steps of the scheduler.
 struct Runner<S> {
@@ -37,6 +41,8 @@ struct Runner<S> {
     next_turn: ReadTurn,
     run_threads: Threads,
     check_threads: Threads,
+    /// When this node has last asked the other nodes for their targets, and the number of members then.
+    asked: Option<(Monotonic, usize)>,
 }
 
 /// Runs until the node stops.
@@ -57,6 +63,7 @@ pub(crate) async fn run(
         next_turn: ReadTurn::default(),
         run_threads: Threads::default(),
         check_threads: Threads::default(),
+        asked: None,
     };
     tokio::select! {
         () = reached(phases, Phase::HandingOver) => {}
@@ -91,7 +98,7 @@ impl<S: MirrorHandles + Members> Runner<S> {
         }
         let (_, record) = record::read(&*self.shell).await?;
         match self.decide(&record).await? {
-            None => {}
+            None => self.note_lack_of_targets(&record).await?,
             Some(Step::Stop) => self.stop().await,
             Some(Step::Check(last)) => {
                 let (options, turn) = (self.options.clone(), self.turn);
@@ -139,6 +146,27 @@ impl<S: MirrorHandles + Members> Runner<S> {
             is_impaired,
             lacks_copy,
         }))
+    }
+
+    /// Records that the schedule has lost its last node with a target. Only the first member asks, unless it has a target itself.
+    async fn note_lack_of_targets(&mut self, record: &BackupsView) -> Result<(), Refusal> {
+        if record.active().is_none() || record.lacks_target {
+            return Ok(());
+        }
+        let (shell, now, map) = (&*self.shell, clock::now(), self.shell.map());
+        let is_first = map.members().next().is_some_and(|it| it.number == shell.info().number);
+        let members = map.members().count();
+        let is_recent = |(at, count)| count == members && now.since(at) < ASK_EVERY;
+        if !is_first || self.asked.is_some_and(is_recent) {
+            return Ok(());
+        }
+        self.asked = Some((now, members));
+        if !may_have_target(shell, now + CHANGE_TIME).await? {
+            let note =
+                |record: &mut BackupsView, _| record.lacks_target = record.active().is_some();
+            record::change(shell, clock::now() + CHANGE_TIME, note).await?;
+        }
+        Ok(())
     }
 
     async fn stop(&mut self) {

@@ -10,8 +10,8 @@ use ringfort_cluster::control::MapMember;
 use ringfort_listener::clock;
 use ringfort_proto::cluster::{self as wire, InquiryMessage};
 use ringfort_proto::decode_message;
-use ringfort_request::{Code, Context, Refusal};
-use ringfort_types::NodeNumber;
+use ringfort_request::{Code, Refusal};
+use ringfort_types::{Monotonic, NodeNumber};
 
 use crate::services::handles::Members;
 
@@ -25,14 +25,14 @@ const ON_WIRE: [(Inquiry, wire::Inquiry); 3] = [
 /// The answers of the other members.
 pub(crate) async fn ask_others(
     shell: &impl Members,
-    context: &Context,
+    deadline: Monotonic,
     inquiry: Inquiry,
 ) -> Result<InquiryAnswers, Refusal> {
     let mut message = InquiryMessage::default();
     message.set_question(
         ON_WIRE.iter().find(|(own, _)| *own == inquiry).map_or_default(|(_, wire)| *wire),
     );
-    let timeout = INQUIRY_TIMEOUT.min(context.deadline.since(clock::now()) / 2);
+    let timeout = INQUIRY_TIMEOUT.min(deadline.since(clock::now()) / 2);
     let answer_of = async |node| Ok(ask::<InquiryMessage>(shell, node, &message).await?.answer);
     Ok(with_others(shell, timeout, |_| true, answer_of).await?.into_iter().collect())
 }

@@ -243,7 +243,7 @@ impl Administration for NodeBackend {
         inquiry: Inquiry,
     ) -> Result<InquiryAnswers, Refusal> {
         let host = &**self.host()?;
-        let mut answers = inquiries::ask_others(host, context, inquiry).await?;
+        let mut answers = inquiries::ask_others(host, context.deadline, inquiry).await?;
         answers.push((self.own_name(), Ok(self.answer(host, inquiry).await)));
         answers.sort_by(|(one, _), (other, _)| one.cmp(other));
         Ok(answers)

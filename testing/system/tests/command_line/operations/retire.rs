@@ -40,3 +40,32 @@ fn an_interrupted_retirement_continues_even_through_the_retired_node() {
     other.ok("health --wait --timeout 90s");
     assert_eq!(other.ok("kv get k").text(), "v");
 }
+
+#[test]
+fn backups_do_not_stop_unnoticed_with_the_last_node_that_has_a_target() {
+    let home = tempfile::tempdir().unwrap();
+    let target = home.path().join("b");
+    let mut nodes = cluster(4, |node, options| match (node, options.set("cluster.shards", "2")) {
+        (3, options) => options.set("backup.target", target.to_str().unwrap()),
+        (_, options) => options,
+    });
+    let shell = Shell::new(home.path(), vec![nodes.node(0).port()]);
+    let schedule = || shell.ok("backup schedule -o json").json();
+    shell.ok("backup schedule --on --continuous");
+    until("a continuous backup", || {
+        let record = schedule();
+        record["last_scheduled"]["node"] == "n3" && record["run"]["ended_unix_ms"].is_null()
+    });
+    until("the refusal", || {
+        shell.run("cluster retire n3 --dry-run").stderr.contains("only node n3 has backup.target")
+    });
+
+    nodes.kill(3).unwrap();
+    shell.ok("cluster remove n3 --yes");
+    let warning = "no node has the setting backup.target";
+    until("the warning", || shell.run("cluster status").text().contains(warning));
+    assert!(schedule()["run"]["ended_unix_ms"].is_u64());
+    let restore = shell.run("backup restore --dry-run").exits(2);
+    assert!(!restore.stderr.contains("does not answer"), "{restore:?}");
+    restore.says("Node n3 has stored the newest scheduled backup as");
+}

@@ -56,6 +56,14 @@ impl AccessArguments {
         Ok(access)
     }
 
+    /// The profile that the flag or the variable names.
+    pub(crate) fn profile_path(&self) -> Result<Option<PathBuf>, Failure> {
+        Ok(match &self.profile {
+            Some(path) => Some(path.clone()),
+            None => environment::path("RINGFORT_PROFILE")?,
+        })
+    }
+
     /// As [`AccessArguments::resolve`], for the user `root` with a new password, which is returned too.
     pub(crate) fn resolve_new_root(
         &self,
@@ -125,10 +133,7 @@ impl AccessArguments {
     }
 
     fn profile(&self) -> Result<Bound, Failure> {
-        let Profile { path, endpoints, source } = Profile::read(match &self.profile {
-            Some(path) => Some(path.clone()),
-            None => environment::path("RINGFORT_PROFILE")?,
-        })?;
+        let Profile { path, endpoints, source } = Profile::read(self.profile_path()?)?;
         let name = format!("the profile {}", path.display());
         Ok(Bound { endpoints: parse(&endpoints, &name)?, name, source, timeout: None })
     }

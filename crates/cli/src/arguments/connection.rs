@@ -2,6 +2,7 @@
 
 use std::cell::{Cell, OnceCell};
 use std::io::{self, IsTerminal};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
@@ -61,6 +62,11 @@ impl Connection {
     /// A client with this access instead of that of the flags.
     pub(crate) fn client_at(&self, access: &Access) -> Result<Client, Failure> {
         self.client_of(access, self.timeout_of(access))
+    }
+
+    /// The profile that the flag or the variable names.
+    pub(crate) fn profile_path(&self) -> Result<Option<PathBuf>, Failure> {
+        self.access.profile_path()
     }
 
     /// The time limit, if the user gave one.

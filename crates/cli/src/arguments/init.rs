@@ -29,6 +29,9 @@ pub(crate) struct InitArguments {
     /// Write only the files of further nodes, which join the cluster of the directory and get the settings of its nodes
     #[arg(long, conflicts_with_all = ["redis", "port", "shards", "config_dir", "data_dir"])]
     pub(crate) add: bool,
+    /// With --add: accept a zone that no node of the cluster has yet
+    #[arg(long, requires = "add")]
+    pub(crate) new_zone: bool,
     /// Serve the Redis protocol at this port [default: 6379], and health checks for a load balancer two ports above --port
     #[arg(long, value_name = "PORT", num_args = 0..=1, default_missing_value = "6379", value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) redis: Option<u16>,

@@ -6,6 +6,7 @@
 //!           root.password, app.password, profile.toml
 //! ```
 
+use std::collections::BTreeSet;
 use std::fs::{DirBuilder, OpenOptions};
 use std::io::{self, Write as _};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -27,6 +28,8 @@ use crate::output;
 
 const CONFIG: &str = "ringfort.toml";
 const ROOT_PASSWORD: &str = "root.password";
+/// An empty file in the directory of a node that has left the cluster.
+const RETIRED: &str = "retired";
 
 /// What all nodes of a cluster have in common.
 struct Common {
@@ -37,9 +40,10 @@ struct Common {
     data_dir: PathBuf,
     /// The further names in each certificate.
     hosts: Vec<String>,
-    /// The nodes of earlier runs.
+    /// The nodes of earlier runs, without those that are retired.
     members: Vec<Machine>,
-    has_zones: bool,
+    /// The zones of all nodes of earlier runs. A node without a zone adds none.
+    zones: BTreeSet<String>,
 }
 
 pub(super) fn run(arguments: &InitArguments) -> Result<Exit, Failure> {
@@ -76,8 +80,29 @@ pub(super) fn run(arguments: &InitArguments) -> Result<Exit, Failure> {
         create(&own.join(ROOT_PASSWORD), &password)?;
         create(&own.join(CONFIG), config(node, zones.get(position), nodes, &common).as_bytes())?;
     }
+    let all = zones.iter().map(NodeId::as_str).chain(common.zones.iter().map(String::as_str));
+    if (1..TOLERANT_MIN).contains(&BTreeSet::from_iter(all).len()) {
+        output::say(
+            "warning: with fewer than three zones, the loss of a zone can stop the cluster",
+        );
+    }
     output::print_answer(&instructions(arguments, &common));
     Ok(Exit::Done)
+}
+
+/// Keeps a retired node out of the seeds of later nodes, if the profile is in a directory that has the files of that node.
+pub(super) fn note_retirement(profile: &Path, id: &NodeId, peer: &str) {
+    let own = node_dir(&profile.with_file_name(""), id);
+    let line = format!("advertise_peer = {}", Value::from(peer));
+    // Most profiles are not in such a directory.
+    if std::fs::read_to_string(own.join(CONFIG)).is_ok_and(|config| config.contains(&line))
+        && let Err(error) = std::fs::write(own.join(RETIRED), "")
+    {
+        output::say(&format!(
+            "warning: {} cannot be marked as retired: {error}. Delete that directory, or `ringfort init --add` makes node {id} a seed",
+            own.display()
+        ));
+    }
 }
 
 impl Common {
@@ -97,7 +122,7 @@ impl Common {
                 data_dir: arguments.data_dir.clone().into(),
                 hosts: arguments.hosts.clone(),
                 members: Vec::new(),
-                has_zones: false,
+                zones: BTreeSet::new(),
             }),
         }
     }
@@ -120,7 +145,14 @@ impl Common {
         let mut each = files.iter().map(|file| Self::of_node(dir, file));
         let mut common = each.next().ok_or_else(none)??;
         for other in each {
-            common.members.extend(other?.members);
+            let other = other?;
+            common.members.extend(other.members);
+            common.zones.extend(other.zones);
+        }
+        let is_current = |node: &Machine| !node_dir(dir, &node.id).join(RETIRED).exists();
+        // Without any seed, a new node would form a cluster of its own.
+        if common.members.iter().any(is_current) {
+            common.members.retain(is_current);
         }
         // Without this file, a second authority would be created.
         read(&dir.join("certs").join(AUTHORITY))?;
@@ -157,7 +189,9 @@ impl Common {
             data_dir: settings.node.data_dir.clone(),
             hosts,
             members: vec![Machine { id, host }],
-            has_zones: settings.node.zone != "default",
+            zones: BTreeSet::from_iter(
+                Some(settings.node.zone.clone()).filter(|zone| zone != "default"),
+            ),
         })
     }
 }
@@ -166,8 +200,20 @@ impl Common {
 fn check(arguments: &InitArguments, common: &Common) -> Result<(), Failure> {
     let InitArguments { nodes, zones, dir, .. } = arguments;
     let refuse = |why: String| Err(Failure::usage(why));
-    if zones.len() != nodes.len() && (!zones.is_empty() || common.has_zones) {
+    if zones.len() != nodes.len() && (!zones.is_empty() || !common.zones.is_empty()) {
         return refuse(format!("--zones needs one zone for each of the {} nodes", nodes.len()));
+    }
+    let unknown = zones.iter().find(|zone| !common.zones.contains(zone.as_str()));
+    if let Some(zone) = unknown.filter(|_| arguments.add && !arguments.new_zone) {
+        let known = match common.zones.is_empty() {
+            true => "no zones".to_owned(),
+            false => {
+                format!("only {}", output::list(&Vec::from_iter(common.zones.iter().cloned())))
+            }
+        };
+        return refuse(format!(
+            "the zone {zone} is new, and the cluster has {known}: correct --zones, or add --new-zone"
+        ));
     }
     if common
         .redis
@@ -182,6 +228,9 @@ fn check(arguments: &InitArguments, common: &Common) -> Result<(), Failure> {
                 "node {id} needs the name or address of one machine; got {host:?}"
             ));
         }
+        if nodes[..position].iter().any(|other| other.id == *id) {
+            return refuse(format!("node {id} is given twice"));
+        }
         let is_issued =
             ["pem", "key"].iter().any(|end| dir.join(format!("certs/{id}.{end}")).exists());
         if is_issued || node_dir(dir, id).exists() {
@@ -195,8 +244,12 @@ fn check(arguments: &InitArguments, common: &Common) -> Result<(), Failure> {
             let is_shared = |own: &&str| names.iter().any(|name| is_same_host(own, name));
             if let Some(name) = [id.as_str(), host].into_iter().find(is_shared) {
                 let other = &other.id;
+                let advice = match node_dir(dir, other).exists() {
+                    true => format!(". If node {other} is retired, delete nodes/{other}"),
+                    false => String::new(),
+                };
                 return refuse(format!(
-                    "the nodes {other} and {id} both have the name {name}: each node needs its own id and machine. If node {other} is retired, delete nodes/{other}"
+                    "the nodes {other} and {id} both have the name {name}: each node needs its own id and machine{advice}"
                 ));
             }
         }

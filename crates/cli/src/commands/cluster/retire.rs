@@ -2,12 +2,14 @@
 //!
 //! The command stores nothing. Each step does nothing if it is done already, so a second run continues an interrupted one.
 
-use std::time::Instant;
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
 
 use ringfort_client::{Client, Endpoint};
 use ringfort_status::diagnostics::DiagnosticsReport;
 use ringfort_status::doctor::Survey;
 use ringfort_status::{ClusterReport, NodeState, NodeView, Room};
+use ringfort_types::Code;
 use ringfort_types::request::ClusterChange;
 use serde_json::json;
 
@@ -17,9 +19,13 @@ use crate::access::Access;
 use crate::arguments::{Connection, RetireArguments};
 use crate::commands::confirm::{Decision, decide};
 use crate::commands::doctor::survey::{self, Depth};
+use crate::commands::init;
 use crate::commands::polling::{self, Look};
 use crate::exit::{Exit, Failure};
 use crate::output::{self, Format};
+
+/// The time that a node needs from its start until the cluster counts on it.
+const JOIN_TIME: Duration = Duration::from_secs(10);
 
 pub(super) async fn run(arguments: &RetireArguments) -> Result<Exit, Failure> {
     let RetireArguments { node: id, zones, change } = arguments;
@@ -27,6 +33,7 @@ pub(super) async fn run(arguments: &RetireArguments) -> Result<Exit, Failure> {
         (&change.connection, change.connection.output, Instant::now());
     let time_left = || connection.given_timeout().map(|all| all.saturating_sub(began.elapsed()));
     let client = connection.waiting_client()?;
+    await_successor(&client, arguments).await;
     let (cluster, answered_at) = connection.call(&client, async || client.report().await).await?;
     let client = with_other_nodes(connection, &cluster, id.as_str(), &answered_at)?;
     let node = member(&cluster, id.as_str());
@@ -40,7 +47,8 @@ pub(super) async fn run(arguments: &RetireArguments) -> Result<Exit, Failure> {
         send(&client, change, check, zones.options(true)).await?;
     }
     let survey = survey::take(connection, Depth::Figures).await?;
-    let edits = edits(&survey, id.as_str(), node);
+    let addresses = client_addresses(&survey, node);
+    let edits = edits(&survey, id.as_str(), node, &addresses);
     if let Some(node) = node {
         check_backups(&cluster, &survey, id.as_str())?;
         // A drain that has begun reports a lack of space by itself.
@@ -68,7 +76,7 @@ pub(super) async fn run(arguments: &RetireArguments) -> Result<Exit, Failure> {
         let look = async || {
             let now: ClusterReport = client.report().await?.0;
             Ok(match now.cluster_id == cluster.cluster_id {
-                true => look_for_stop(&now, id.as_str()),
+                true => look_for_stop(&now, id.as_str(), &addresses),
                 false => Look::Waiting("only a node of another cluster answers".into()),
             })
         };
@@ -76,6 +84,9 @@ pub(super) async fn run(arguments: &RetireArguments) -> Result<Exit, Failure> {
     }
     if node.is_some() {
         send(&client, change, &remove, zones.options(false)).await?;
+    }
+    if let (Some(profile), Some(node)) = (connection.profile_path()?, node) {
+        init::note_retirement(&profile, id, &node.peer);
     }
     wait::wait(&client, Goal::Remove(id), time_left(), format).await?;
     match format {
@@ -90,12 +101,29 @@ pub(super) async fn run(arguments: &RetireArguments) -> Result<Exit, Failure> {
     Ok(Exit::Done)
 }
 
+/// Gives a node that has just been started the time to join, if the cluster cannot do without the retired node yet.
+async fn await_successor(client: &Client, arguments: &RetireArguments) {
+    let RetireArguments { node, zones, change } = arguments;
+    let drain = ClusterChange::Drain { node: node.clone() };
+    let look = async || {
+        Ok(match client.change_cluster(&drain, zones.options(true)).await {
+            Err(error) if error.code() == Some(Code::Conflict) => Look::Waiting(format!(
+                "the cluster still needs node {node}, but a new node may be about to join"
+            )),
+            _ => Look::Done(()),
+        })
+    };
+    let time = change.connection.given_timeout().map_or(JOIN_TIME, |all| JOIN_TIME.min(all / 4));
+    // The checks that follow report whatever is still wrong.
+    drop(polling::until(Some(time), change.connection.output, look).await);
+}
+
 fn member<'a>(cluster: &'a ClusterReport, id: &str) -> Option<&'a NodeView> {
     cluster.nodes.iter().find(|node| node.id == id && node.state != NodeState::Left)
 }
 
 /// Done when the node has stopped while it was drained. After a cancelled drain, a restart of the node must not remove it.
-fn look_for_stop(cluster: &ClusterReport, id: &str) -> Look<()> {
+fn look_for_stop(cluster: &ClusterReport, id: &str, addresses: &str) -> Look<()> {
     let Some(node) = member(cluster, id) else { return Look::Done(()) };
     let mut drains = cluster.tasks.iter().filter(|task| task.kind == "drain");
     // The state of a node that is down does not show its drain.
@@ -107,8 +135,7 @@ fn look_for_stop(cluster: &ClusterReport, id: &str) -> Look<()> {
             "node {id} is no longer drained, so keep it running. Drain it again, or end this command"
         ),
         false => format!(
-            "node {id} is drained. Take {} out of your load balancers, and stop the node",
-            node.client
+            "node {id} is drained. Take {addresses} out of your load balancers, and stop the node"
         ),
     })
 }
@@ -190,11 +217,34 @@ fn space(cluster: &ClusterReport, survey: &Survey, node: &NodeView) -> u64 {
     (free(report.resources.disk) / 2).min(free(report.resources.memory.filter(|_| is_in_memory)))
 }
 
+/// Where clients reach the node. Only the node itself knows its Redis address.
+fn client_addresses(survey: &Survey, node: Option<&NodeView>) -> String {
+    let client = node.map_or("its client address", |node| node.client.as_str());
+    let redis = match node.and_then(|node| report_of(survey, &node.id)) {
+        Some(report) => redis_address(report, client),
+        None => {
+            let is_served = survey.reports.iter().any(|it| redis_address(it, client).is_some());
+            is_served.then(|| "its Redis address".to_owned())
+        }
+    };
+    redis.map_or_else(|| client.to_owned(), |redis| format!("{client} and {redis}"))
+}
+
+/// A node that listens on all its addresses is found at the host of its `client` address.
+fn redis_address(report: &DiagnosticsReport, client: &str) -> Option<String> {
+    let listen: SocketAddr = setting(report, "listen.redis")?.parse().ok()?;
+    Some(match (setting(report, "listen.advertise_redis"), client.rsplit_once(':')) {
+        (Some(advertised), _) => advertised.to_owned(),
+        (None, Some((host, _))) if listen.ip().is_unspecified() => {
+            format!("{host}:{}", listen.port())
+        }
+        (None, _) => listen.to_string(),
+    })
+}
+
 /// What still names the node. Its addresses are unknown if an earlier run has removed it.
-fn edits(survey: &Survey, id: &str, node: Option<&NodeView>) -> Vec<String> {
-    let (peer, client) = node.map_or(("its peer address", "its client address"), |node| {
-        (node.peer.as_str(), node.client.as_str())
-    });
+fn edits(survey: &Survey, id: &str, node: Option<&NodeView>, client: &str) -> Vec<String> {
+    let peer = node.map_or("its peer address", |node| node.peer.as_str());
     let others = survey.reports.iter().filter(|report| report.role == "node" && report.node != id);
     let with_seed = others.filter(|report| {
         let seeds = report.settings.get("cluster.seeds").and_then(|seeds| seeds.as_array());
@@ -240,9 +290,30 @@ mod tests {
                 "nodes": [{"id": "b", "state": "down", "replicas": replicas}],
                 "tasks": [{"kind": "drain", "node": drained, "state": "done"}],
             });
-            matches!(look_for_stop(&serde_json::from_value(cluster).unwrap(), "b"), Look::Done(()))
+            matches!(
+                look_for_stop(&serde_json::from_value(cluster).unwrap(), "b", ""),
+                Look::Done(())
+            )
         };
         assert_eq!([is_done(0, "b"), is_done(0, "c"), is_done(1, "b")], [true, false, false]);
+    }
+
+    #[test]
+    fn the_redis_address_is_named_as_clients_know_it() {
+        for (listen, advertised, expected) in [
+            (Some("0.0.0.0:6379"), None, "b:7400 and b:6379"),
+            (Some("10.0.0.2:6379"), None, "b:7400 and 10.0.0.2:6379"),
+            (Some("0.0.0.0:6379"), Some("front:16379"), "b:7400 and front:16379"),
+            (Some("off"), None, "b:7400"),
+        ] {
+            let settings = json!({"listen.redis": listen, "listen.advertise_redis": advertised});
+            let report =
+                serde_json::from_value(json!({"node": "b", "settings": settings})).unwrap();
+            let survey = Survey { reports: vec![report], ..Survey::default() };
+            let node: NodeView =
+                serde_json::from_value(json!({"id": "b", "client": "b:7400"})).unwrap();
+            assert_eq!(client_addresses(&survey, Some(&node)), expected);
+        }
     }
 
     #[test]

@@ -294,7 +294,7 @@ impl Situation<'_> {
                 )));
             }
             return Err(conflict(format!(
-                "{rest} {} would be left for {factor} copies of the data: add a node first, or lower the number of copies with `ringfort cluster set replication_factor={rest}`",
+                "{rest} {} would be left for {factor} copies of the data. A node that you have just started counts once `ringfort cluster nodes` shows it. Otherwise add a node first, or lower the number of copies with `ringfort cluster set replication_factor={rest}`",
                 if rest == 1 { "node" } else { "nodes" },
             )));
         }

@@ -61,10 +61,22 @@ impl Situation<'_> {
             Command::Drain(node)
             | Command::Remove(node)
             | Command::SetNode(NodeChange { node, .. }) => {
-                format!(
-                    "First add or start another node in the zone {}, or {accept}",
-                    zone_of(node)
-                )
+                let zone = zone_of(node);
+                let unheard = self.map.members().find(|it| {
+                    let is_silent = (self.nodes)(it.number).liveness == Liveness::Silent;
+                    it.is_joining
+                        && is_silent
+                        && it.info.name.id != *node
+                        && &*it.info.zone.0 == zone
+                });
+                match unheard.map(|it| &it.info.name.id) {
+                    Some(new) => format!(
+                        "The new node {new} in the zone {zone} does not answer yet: wait until it does, or {accept}"
+                    ),
+                    None => {
+                        format!("First add or start another node in the zone {zone}, or {accept}")
+                    }
+                }
             }
             _ => format!(
                 "Keep at least three copies, and enough zones that each has less than half of them, or {accept}"

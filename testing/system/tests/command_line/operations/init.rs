@@ -2,6 +2,7 @@
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
+use std::time::Instant;
 
 use ringfort_testkit::command_line::{command_in, finish, run_in};
 use ringfort_testkit::{Process, free_port_range};
@@ -41,17 +42,25 @@ fn three_secured_nodes_start_from_the_files_and_one_is_replaced() {
     let anonymous = format!("--ca cluster/certs/ca.pem --endpoint 127.0.0.1:{port}");
     run_in(home, &format!("health --wait {anonymous}")).exits(3).says("credentials");
 
-    run("cluster retire b --yes").exits(3).says("add a node first");
+    run("cluster retire b --yes --timeout 5s").exits(3).says("add a node first");
     run_in(home, "init --add d=127.0.0.4 --zones y").exits(0);
     std::fs::remove_file(home.join("cluster/nodes/d/root.password")).unwrap();
     let _new = start(home, "d");
+    let began = Instant::now();
+    let early = run("cluster retire b --dry-run");
+    // On a busy machine, the node may need longer to join than the command waits.
+    assert!(early.code == 0 || began.elapsed().as_secs() >= 10, "{early:?}");
     until("the new node", || run("cluster nodes").text().contains("127.0.0.4"));
-    run("cluster retire c --yes").exits(3).says("--accept-zone-risk");
+    run("cluster retire c --yes --timeout 5s").exits(3).says("--accept-zone-risk");
     nodes[1].kill().unwrap();
     until("the death", || run("cluster retire b --dry-run").stderr.contains("which is down"));
     let retired = run("cluster retire b --yes --timeout 90s").exits(0);
     let seeds = format!("127.0.0.2:{} from cluster.seeds of a, c, d,", port + 1);
     assert!(retired.text().contains(&seeds), "{retired:?}");
+    assert!(retired.text().contains("and its Redis address from load balancers"), "{retired:?}");
+    run_in(home, "init --add e=127.0.0.5 --zones y").exits(0);
+    let config = std::fs::read_to_string(home.join("cluster/nodes/e/ringfort.toml")).unwrap();
+    assert!(config.contains("127.0.0.4") && !config.contains("127.0.0.2"), "{config}");
     run("health --wait --timeout 90s").exits(0);
     assert_eq!(run("kv get k").exits(0).text(), "v");
 }
@@ -109,13 +118,16 @@ fn wrong_arguments_write_nothing_and_no_file_is_overwritten() {
         run_in(home, &format!("init {wrong}")).exits(2);
         assert!(names(home).is_empty(), "{wrong}");
     }
-    run_in(home, "init a --zones x").exits(0);
+    run_in(home, "init a a").exits(2).says("node a is given twice");
+    run_in(home, "init a --zones x").exits(0).says("fewer than three zones");
+    run_in(home, "init --add b --zones y").exits(2).says("the zone y is new");
     let key = || std::fs::read(home.join("cluster/certs/a.key")).unwrap();
     let before = key();
     for wrong in ["a", "b", "--add a --zones x", "--add b", "--add b=a --zones x"] {
         run_in(home, &format!("init {wrong}")).exits(2);
     }
     assert_eq!((key(), names(&home.join("cluster/nodes"))), (before, vec!["a".to_owned()]));
+    run_in(home, "init --add b --zones y --new-zone").exits(0);
 }
 
 #[test]

@@ -1,12 +1,14 @@
 //! `ringfort health`: whether one node is ready, and whether the next node may be stopped.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use futures_util::future::join_all;
 use ringfort_client::{Client, Endpoint, Error};
 use ringfort_status::health::copies::{self, TOLERANT_MIN};
 use ringfort_status::health::{Health, State};
 use ringfort_status::{ClusterReport, FailedCheck, NodeState, NodeView};
+use ringfort_types::format_duration;
 use serde_json::json;
 
 use super::polling::{self, Look};
@@ -16,6 +18,8 @@ use crate::local;
 use crate::output::{self, Format};
 use crate::starting::failed_checks;
 
+/// How long one node may take to say whether it has caught up.
+const ANSWER_TIME: Duration = Duration::from_secs(5);
 const INTERRUPTS: &str =
     "keys have fewer than three copies, so stopping a node interrupts their service";
 
@@ -55,7 +59,9 @@ pub(crate) async fn run(arguments: HealthArguments) -> Result<Exit, Failure> {
 
 async fn wait(connection: &Connection, accepts_downtime: bool) -> Result<Exit, Failure> {
     let (client, format) = (connection.waiting_client()?, connection.output);
-    let look = async || look(&client, accepts_downtime).await;
+    // A node that hangs must leave time to name that node.
+    let patience = connection.given_timeout().map_or(ANSWER_TIME, |all| ANSWER_TIME.min(all / 3));
+    let look = async || look(&client, accepts_downtime, patience).await;
     let survives_stop = polling::until(connection.given_timeout(), format, look).await?;
     if !survives_stop && !accepts_downtime {
         return Err(Failure::not_done(format_args!(
@@ -75,7 +81,11 @@ async fn wait(connection: &Connection, accepts_downtime: bool) -> Result<Exit, F
 /// Ends when waiting cannot make the cluster safer, with whether the cluster survives the stop of any node.
 ///
 /// A report can be a few seconds old, and miss a node that has just been stopped. So each node is asked too.
-async fn look(client: &Client, accepts_downtime: bool) -> Result<Look<bool>, Error> {
+async fn look(
+    client: &Client,
+    accepts_downtime: bool,
+    patience: Duration,
+) -> Result<Look<bool>, Error> {
     let (cluster, answered_at) = client.report().await?;
     // A fenced cluster and a broken mirror stay degraded, and survive a restart like any other cluster.
     let cluster = ClusterReport { mirror: None, ..cluster };
@@ -107,18 +117,26 @@ async fn look(client: &Client, accepts_downtime: bool) -> Result<Look<bool>, Err
             )));
         }
     }
-    let lacks = join_all(members.map(|node| lack(client, node, &answered_at))).await;
+    let lacks = join_all(members.map(|node| lack(client, node, &answered_at, patience))).await;
     Ok(lacks.into_iter().flatten().next().map_or(Look::Done(survives_stop), Look::Waiting))
 }
 
 /// Why a node does not count as caught up.
-async fn lack(client: &Client, node: &NodeView, model: &Endpoint) -> Option<String> {
+async fn lack(
+    client: &Client,
+    node: &NodeView,
+    model: &Endpoint,
+    patience: Duration,
+) -> Option<String> {
     let id = &node.id;
     let endpoint = match node.client.parse::<Endpoint>() {
         Ok(endpoint) => endpoint.with_scheme_of(model),
         Err(error) => return Some(format!("node {id} cannot be asked: {error}")),
     };
-    match client.caught_up_at(&endpoint).await {
+    let Ok(answer) = tokio::time::timeout(patience, client.caught_up_at(&endpoint)).await else {
+        return Some(format!("node {id} has not answered within {}", format_duration(patience)));
+    };
+    match answer {
         Err(error) => Some(format!("node {id} does not answer at its advertised address: {error}")),
         Ok(readiness) if !readiness.ready => {
             let failing = FailedCheck::describe(&failed_checks(&readiness));

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::Duration;
 
+use ringfort_testkit::Signal;
 use ringfort_testkit::command_line::{Target, run, scripted};
 use serde_json::json;
 
@@ -15,6 +16,9 @@ fn a_node_that_was_just_stopped_is_waited_for() {
     let mut nodes = cluster(3, |_, options| options.set("cluster.shards", "2"));
     let shell = Shell::new(home.path(), vec![nodes.node(0).port()]);
     assert_eq!(shell.ok("health --wait --timeout 90s -o json").json()["survives_stop"], true);
+    nodes.node_mut(2).signal(Signal::STOP).unwrap();
+    let frozen = shell.run("health --wait --timeout 3s").exits(3);
+    assert!(!frozen.stderr.contains("no node has answered"), "{frozen:?}");
     nodes.kill(2).unwrap();
     shell.run("health --wait --timeout 300ms").exits(3).says("not done after 300ms");
     let mut waiting = shell.spawn("health --wait");

@@ -21,6 +21,7 @@ use crate::output::{self, Format, grouped};
 
 /// The plan names this many of the missing keys, and of the existing keys.
 const EXAMPLES_MAX: usize = 5;
+const EARLIER: &str = "If the keys were deleted before that time, give an earlier time with --at";
 const UNCHANGED: &str = "stopped; nothing was changed";
 
 /// Which keys are restored.
@@ -100,7 +101,7 @@ pub(super) async fn restore(
 
 impl Matching<'_> {
     async fn run(&self) -> Result<Exit, Failure> {
-        let RestoreArguments { replace, change, .. } = self.arguments;
+        let RestoreArguments { replace, at, point, change, .. } = self.arguments;
         let mut growth = self.selection.growth(self.wanted.into).await?;
         let plan = self.plan(&mut growth).await?;
         let (format, verified) = (change.connection.output, &self.selection.verified);
@@ -112,7 +113,7 @@ impl Matching<'_> {
             return Err(Failure::new(
                 Exit::No,
                 format_args!(
-                    "no key of Redis database {database} matches \"{pattern}\" in {name} as of {time}. If the keys were deleted before that time, give an earlier time with --at"
+                    "no key of Redis database {database} matches \"{pattern}\" in {name} as of {time}. {EARLIER}"
                 ),
             ));
         }
@@ -127,6 +128,19 @@ impl Matching<'_> {
             self.display.show(Event::Warning(warning));
         }
         let count = plan.missing.count + if *replace { plan.existing.count } else { 0 };
+        // Keys that were created again hide that the point comes after the mistake.
+        let is_newest = at.is_none() && point.is_none();
+        if is_newest && count == 0 {
+            return Err(Failure::new(
+                Exit::No,
+                format_args!(
+                    "no key is restored, because no matching key of {name} as of {time} is missing. {EARLIER}"
+                ),
+            ));
+        }
+        if format == Format::Table && (is_newest || count == 0) {
+            output::say(&format!("the restore point is as of {time}. {EARLIER}"));
+        }
         let whence = format!("into Redis database {into}, using {name} as of {time}");
         if warn_of_eviction(&change.connection.client()?).await || *replace || change.dry_run {
             let decision = ask(format!("restore {} {whence}", keys(count)), change).await?;

@@ -101,8 +101,10 @@ fn a_restore_without_a_source_uses_the_schedule_and_names_the_key_file() {
     let restore = "backup restore --redis 0 --match order:*";
     shell.run(restore).exits(2).says(&format!("with the file {key}"));
     shell.run("backup restore --replace --yes --key-file key").exits(2).says("needs --at");
-    shell.ok(&format!("{restore} --key-file key"));
+    let restore = format!("{restore} --key-file key");
+    shell.ok(&restore).says("give an earlier time with --at");
     assert_eq!(database.call("MGET order:1 order:2"), "*2 $4 paid $-1");
+    shell.run(&restore).exits(1).says("no key is restored").says("--at");
 }
 
 #[test]

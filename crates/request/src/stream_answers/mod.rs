@@ -212,7 +212,6 @@ pub struct Trimmed {
 
 /// The answer to one step of the delete of a stream or a group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[expect(clippy::struct_excessive_bools, reason = "the flags of a message are independent")]
 pub struct StreamDeleted {
     pub existed: bool,
     /// Whether the step has to be repeated.

@@ -102,7 +102,7 @@ function Shell({ user }: { user?: string }): JSX.Element {
       </header>
       <main ref={main} tabIndex={-1}>
         {page ? <Guarded key={name} page={page} /> : <Missing />}
-        <DialogSlot key={`dialog ${name}`} />
+        <DialogSlot />
       </main>
     </div>
   );

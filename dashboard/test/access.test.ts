@@ -82,6 +82,7 @@ test("root signs in, sees each page, and manages users and roles", async () => {
   await tab.finish("Delete");
   for (const kind of ["user", "role"]) {
     await tab.click(`Delete ${kind} old`);
+    await tab.sees(kind === "role" ? "No user holds this role" : "ends its tokens");
     await tab.finish("Delete");
     assert.equal((await cluster.send("GET", `/v1/auth/${kind}s/old`)).status, 404);
   }
@@ -90,6 +91,23 @@ test("root signs in, sees each page, and manages users and roles", async () => {
   await tab.click("Sign out");
   await tab.page.getByRole("heading", { name: "Sign in" }).waitFor();
   assert.equal(await stored(), "[{},{}]");
+});
+
+test("a role is deleted only while its users are those that the dialog names", async () => {
+  await cluster.call("PUT", "/v1/auth/roles/staff", { grants: [] });
+  await cluster.call("PUT", "/v1/auth/users/bob", { roles: ["staff"] });
+  const tab = await signIn("root");
+  await tab.go("Users and roles");
+  await tab.click("Delete role staff");
+  await tab.sees("1 user will lose this role: bob");
+  await cluster.call("PUT", "/v1/auth/users/cyd", { roles: ["staff"] });
+  await tab.click("Delete");
+  await tab.sees("The users of this role have changed, so nothing was deleted");
+  await tab.sees("2 users will lose this role: bob, cyd");
+  assert.deepEqual((await cluster.call("GET", "/v1/auth/users/cyd")).roles, ["staff"]);
+  await tab.inspect("delete role");
+  await tab.finish("Delete");
+  assert.equal((await cluster.send("GET", "/v1/auth/roles/staff")).status, 404);
 });
 
 test("a user of few rights is offered only what succeeds", async () => {

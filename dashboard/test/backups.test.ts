@@ -67,6 +67,9 @@ test("the dialog explains wrong numbers, and saves after a conflict", async () =
   await cluster.shell("ringfort backup schedule --every 12h");
   await tab.click("Save");
   await tab.sees("The schedule was changed meanwhile (Every: 12h), so nothing was written");
+  assert.equal(await tab.dialog.getByLabel("Every").inputValue(), "12h");
+  assert.equal(await tab.dialog.getByLabel("Backups to keep").inputValue(), "3");
+  assert.doesNotMatch(await tab.dialog.innerText(), /1d/);
   await tab.finish("Save");
   await tab.sees("Every 12h from 03:30 UTC, keeping 3");
 });

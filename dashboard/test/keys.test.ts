@@ -116,6 +116,7 @@ test("a key is created, edited on a condition, given a time to live, and deleted
     ["Delete", "Delete"],
   ] as const) {
     await tab.click(action);
+    await tab.dialog.getByText("new/one").waitFor();
     await cluster.put([["new/one", `before ${action}`]]);
     for (const _ of [1, 2]) {
       await tab.click(submit);

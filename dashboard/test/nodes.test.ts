@@ -12,6 +12,27 @@ before(async () => {
   await cluster.put(Array.from({ length: 200 }, (_, at) => [`key/${at}`, "x".repeat(1000)]));
 });
 
+test("totals that lack the report of a shard are not shown as complete", async () => {
+  const tab = await open(`${cluster.url}/ui/`);
+  const fact = (name: string) =>
+    tab.page.getByRole("term").getByText(name, { exact: true }).locator("+ dd");
+  await fact("Keys").getByText(/^200$/).waitFor();
+  // A node lacks reports only for moments, so its answer is edited.
+  for (const [state, lacking, keys, data] of [
+    ["healthy", 1, /^at least 200$/, /^at least [\d.]+ KiB$/],
+    ["unavailable", 1, /^at least 200 when last known$/, /^at least [\d.]+ KiB when last known$/],
+    ["healthy", 16, /^unknown$/, /^unknown$/],
+  ] as const) {
+    const json = { ...(await cluster.call("GET", "/v1/cluster/overview")), state };
+    json.totals.shards_of_unknown_size = lacking;
+    await tab.page.route(/v1\/cluster\/overview/, (route) => route.fulfill({ json }));
+    await fact("Keys").getByText(keys).waitFor();
+    await fact("Data").getByText(data).waitFor();
+  }
+  await tab.page.unrouteAll({ behavior: "wait" });
+  await fact("Keys").getByText(/^200$/).waitFor();
+});
+
 test("settings and nodes change only after their dry run", async () => {
   const tab = await open(`${cluster.url}/ui/#/nodes`);
   tab.expect(400, 409);

@@ -63,7 +63,7 @@ test("dead messages show their errors as text, and can be retried and discarded"
   await tab.finish("Discard message");
   await link(tab, "Dead 11").waitFor();
   await tab.click("Discard all");
-  await tab.finish("Back");
+  await tab.finish("Cancel");
   await tab.click("Retry all");
   await tab.finish("Retry all");
   await tab.sees("Retried 11 dead messages");
@@ -91,11 +91,13 @@ test("each state has its list, and a delayed message is cancelled for one group"
   await tab.click("Discard message 2");
   await tab.click("Discard message");
   await tab.sees("was not discarded, because the message has finished or been discarded");
-  await tab.finish("Back");
+  await tab.finish("Cancel");
   await link(tab, "Backlog 1").click();
   assert.match(await message(tab, 3).innerText(), /is new/);
   await link(tab, "Delayed 1").click();
   assert.match(await message(tab, 4).innerText(), /UTC, in 1d 1[12]h.*reminds/s);
+  await tab.click("Cancel message 4");
+  await tab.finish("Keep message");
   await tab.click("Cancel message 4");
   await tab.finish("Cancel message");
   await link(tab, "Delayed 0").waitFor();
@@ -246,19 +248,82 @@ test("binary values are shown as hex, and large values are read on request", asy
   await tab.sees("fourth");
 });
 
-test("a delete spares a stream that was created again while its dialog was open", async () => {
-  const tab = await open(`${ui}?prefix=reborn`);
+test("a delete spares a stream that is created again while the request is on its way", async () => {
   await queue("reborn", {}, ["first"]);
+  const tab = await open(`${ui}?prefix=reborn`);
+  tab.expect(412);
+  await tab.page.route(/v1\/streams\/reborn/, async (route) => {
+    if (route.request().method() === "DELETE") {
+      await cluster.call("DELETE", "/v1/streams/reborn");
+      await queue("reborn", {}, ["second"]);
+    }
+    await route.continue();
+  });
   for (const name of ["reborn", "workers"]) {
     await tab.click(`Delete ${name}`);
-    await cluster.call("DELETE", "/v1/streams/reborn");
-    await queue("reborn", {}, ["second"]);
     await tab.click("Delete");
-    await tab.sees("so nothing was deleted");
-    const { messages, groups } = await cluster.call("GET", "/v1/streams/reborn/info");
-    assert.deepEqual([messages, groups.length], [1, 1]);
+    await tab.sees("created again or restored since it was read, so nothing was changed");
     await tab.page.reload();
   }
+  assert.equal((await cluster.send("DELETE", "/v1/streams/reborn?if_generation=")).status, 400);
+  const { messages, groups } = await cluster.call("GET", "/v1/streams/reborn/info");
+  assert.deepEqual([messages, groups.length], [1, 1]);
+});
+
+test("a dialog names its stream, shows no count, and ends with a navigation", async () => {
+  await deadQueue("left", 7);
+  const tab = await open(`${ui}?prefix=left`);
+  const inGroup = "group workers of the stream left";
+  const [list, one] = [`${ui}?prefix=left`, `${ui}?name=left`];
+  for (const [url, button, subject] of [
+    [list, "Delete left", "the stream left"],
+    [list, "Delete workers", inGroup],
+    [one, "Latest messages left", "Latest messages of left"],
+    [one, "Retry message 1", inGroup],
+    [one, "Discard all", inGroup],
+  ] as const) {
+    await tab.page.goto(`${ui}?prefix=other`);
+    await tab.page.goto(url);
+    await tab.click(button);
+    await tab.dialog.getByText(subject).waitFor();
+    assert.doesNotMatch(await tab.dialog.innerText(), /7 (dead )?messages/);
+    await tab.page.goBack();
+    await tab.dialog.waitFor({ state: "detached" });
+  }
+});
+
+test("a failure of “Retry all” on a later page stays visible", async () => {
+  await deadQueue("paged", 11);
+  const tab = await open(`${ui}?name=paged`);
+  tab.expect(503);
+  await tab.page.route(/\/retry$/, (route) =>
+    route.fulfill({ status: 503, json: { detail: "the shard has no leader" } }),
+  );
+  await tab.click("Next");
+  await message(tab, 11).waitFor();
+  const url = tab.page.url();
+  await tab.click("Retry all");
+  await tab.click("Retry all");
+  await tab.sees("The shard has no leader");
+  assert.equal(tab.page.url(), url);
+});
+
+test("the actions in a queue's header share one line", async () => {
+  await queue("level", {}, ["job"]);
+  const tab = await open(`${ui}?name=level`);
+  const areLevel = async (): Promise<void> => {
+    const middles = [];
+    for (const text of ["Find", "Latest messages", "All streams"]) {
+      const box = await tab.page.getByText(text, { exact: true }).boundingBox();
+      assert(box);
+      middles.push(box.y + box.height / 2);
+    }
+    assert(Math.max(...middles) - Math.min(...middles) <= 1, `${middles}`);
+  };
+  await areLevel();
+  await tab.click("Find");
+  await tab.sees("is a whole number");
+  await areLevel();
 });
 
 test("all pages of dead messages are retried", async () => {

@@ -1,4 +1,5 @@
-// The one dialog. Its content is made when it opens, so newer data of the page never changes what it says or does.
+// The one dialog. Its content is made when it opens, so newer data of the page never changes what it says or does. So a dialog names
+// what it acts on, and shows a figure that can change only if the dialog reads that figure itself.
 
 import { signal } from "@preact/signals";
 import type { ComponentChildren, JSX } from "preact";
@@ -23,6 +24,9 @@ const shown = signal<Shown | undefined>(undefined);
 function closeAny(): void {
   shown.value = undefined;
 }
+
+// After a navigation, the page no longer shows what the dialog acts on.
+addEventListener("hashchange", closeAny);
 
 /** The dialog ends with this element. */
 export function DialogSlot(): JSX.Element | null {

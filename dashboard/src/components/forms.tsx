@@ -10,7 +10,7 @@ export interface Fields {
 
 export interface FormProps {
   submit: string;
-  /** The label of the button that calls `onCancel`. */
+  /** The label of the button that calls `onCancel`, where “Cancel” would name the action itself. */
   cancel?: string;
   isDangerous?: boolean;
   onSubmit(fields: Fields): Promise<void>;

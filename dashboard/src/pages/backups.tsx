@@ -1,12 +1,13 @@
 // The node judges the backups. This page only lays out its words, and changes the schedule.
 
-import type { JSX } from "preact";
+import { Fragment, type JSX } from "preact";
+import { useState } from "preact/hooks";
 import { pauseFor } from "../api/cluster";
 import type { BackupLine, BackupStatus, Backups, Overview, Schedule } from "../api/documents";
 import { call, olderNode } from "../api/http";
-import { Action } from "../components/dialog";
+import { Opens } from "../components/dialog";
 import { Findings } from "../components/findings";
-import { Check, Field, type Fields } from "../components/forms";
+import { Check, Field, type Fields, Form } from "../components/forms";
 import { Card, PageHead } from "../components/layout";
 import { Loaded, Prose } from "../components/states";
 import { exactSpan, parseCount, parseDuration, sentence } from "../format";
@@ -43,7 +44,17 @@ export function BackupsPage(): JSX.Element {
       <Loaded from={polled}>
         {({ backups, cluster, findings }) => {
           const own = findings.filter((finding) => finding.subject === "backups");
-          const change = <Change schedule={cluster.backups?.schedule} reload={polled.reload} />;
+          const change = (
+            <Opens label="Change schedule" title="Schedule of backups" class="quiet">
+              {(close) => (
+                <ScheduleForm
+                  schedule={cluster.backups?.schedule ?? DEFAULT}
+                  reload={polled.reload}
+                  close={close}
+                />
+              )}
+            </Opens>
+          );
           return (
             <>
               {own.length > 0 && (
@@ -97,10 +108,14 @@ function differences(one: Schedule, other: Schedule): typeof NAMES {
   return NAMES.filter((name) => fieldsOf(one)[name] !== fieldsOf(other)[name]);
 }
 
-function Change(props: { schedule?: Schedule | null; reload(): void }): JSX.Element {
-  const initial = props.schedule ?? DEFAULT;
+function ScheduleForm(props: { schedule: Schedule; reload(): void; close(): void }): JSX.Element {
+  // After a conflict, the fields start again with the present schedule and the user's edits.
+  const [{ seen, initial, conflicts }, setState] = useState({
+    seen: props.schedule,
+    initial: props.schedule,
+    conflicts: 0,
+  });
   const shown = fieldsOf(initial);
-  let seen = initial;
   const save = async ({ text, has }: Fields): Promise<void> => {
     const typed: Schedule = {
       enabled: has("enabled"),
@@ -109,37 +124,38 @@ function Change(props: { schedule?: Schedule | null; reload(): void }): JSX.Elem
       keep: parseCount(text("keep"), "The number of backups to keep"),
       continuous: has("continuous"),
     };
+    const edits = Object.fromEntries(differences(seen, typed).map((it) => [it, typed[it]]));
     const present = (await call<Backups>("v1/backup/schedule")).schedule ?? DEFAULT;
     const news = differences(seen, present).map((it) => `${LABELS[it]}: ${fieldsOf(present)[it]}`);
-    seen = present;
     if (news.length > 0) {
+      setState({ seen: present, initial: { ...present, ...edits }, conflicts: conflicts + 1 });
       throw new Error(
-        `The schedule was changed meanwhile (${news.join("; ")}), so nothing was written. Save again to change only the fields that you have edited.`,
+        `The schedule was changed meanwhile (${news.join("; ")}), so nothing was written. The fields now show that schedule with your edits. Check them, and save again.`,
       );
     }
-    const body = Object.fromEntries(differences(initial, typed).map((it) => [it, typed[it]]));
-    await call("v1/backup/schedule", { method: "PATCH", body });
+    await call("v1/backup/schedule", { method: "PATCH", body: edits });
+    props.close();
   };
   return (
-    <Action
-      label="Change schedule"
-      title="Schedule"
-      class="quiet"
+    <Form
       submit="Save"
       onSubmit={(fields) => save(fields).finally(props.reload)}
+      onCancel={props.close}
     >
-      <Check label={LABELS.enabled} name="enabled" initial={initial.enabled} />
-      <Field label={LABELS.every_ms} name="every" initial={shown.every_ms} required />
-      <Field label={LABELS.start_ms} name="start" type="time" initial={shown.start_ms} required />
-      <Field
-        label={LABELS.keep}
-        name="keep"
-        type="number"
-        initial={shown.keep}
-        hint="Recent backups stay too: with 7 and an interval of 1d, all backups of the last 7 days."
-        required
-      />
-      <Check label={LABELS.continuous} name="continuous" initial={initial.continuous} />
-    </Action>
+      <Fragment key={conflicts}>
+        <Check label={LABELS.enabled} name="enabled" initial={initial.enabled} />
+        <Field label={LABELS.every_ms} name="every" initial={shown.every_ms} required />
+        <Field label={LABELS.start_ms} name="start" type="time" initial={shown.start_ms} required />
+        <Field
+          label={LABELS.keep}
+          name="keep"
+          type="number"
+          initial={shown.keep}
+          hint="Recent backups stay too: all that are younger than this number of intervals."
+          required
+        />
+        <Check label={LABELS.continuous} name="continuous" initial={initial.continuous} />
+      </Fragment>
+    </Form>
   );
 }

@@ -5,9 +5,8 @@ import type { Receipt, Role, User } from "../../api/documents";
 import { call, segment } from "../../api/http";
 import { refuseStale } from "../../api/stale";
 import { visible } from "../../bytes";
-import { Action } from "../../components/dialog";
 
-export type Kind = "user" | "role";
+type Kind = "user" | "role";
 
 /** The deletion of a user or role, or with a body its new content. */
 export interface Edit {
@@ -34,25 +33,4 @@ export async function change({ kind, name, body, seen }: Edit): Promise<Receipt>
 
 export function Name({ name }: { name: string }): JSX.Element {
   return <bdi class="name">{visible(name)}</bdi>;
-}
-
-export function Removal(props: { kind: Kind; seen: User | Role; save: Save }): JSX.Element {
-  const { kind, seen, save } = props;
-  const { name } = seen;
-  return (
-    <Action
-      label="Delete"
-      subject={`${kind} ${name}`}
-      title={`Delete the ${kind}`}
-      class="quiet"
-      submit="Delete"
-      isDangerous
-      onSubmit={() => save({ kind, name, seen })}
-    >
-      <p>
-        This deletes <Name name={name} />
-        {kind === "user" ? ", and ends its tokens." : ", and takes it from its users."}
-      </p>
-    </Action>
-  );
 }

@@ -1,13 +1,17 @@
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
-import type { Grant, Role } from "../../api/documents";
+import type { Grant, Role, User } from "../../api/documents";
+import { call } from "../../api/http";
 import { EMPTY, parseKey, showKey, visible } from "../../bytes";
-import { Action } from "../../components/dialog";
-import { Check, Field, type Fields } from "../../components/forms";
+import { Action, Opens } from "../../components/dialog";
+import { Check, Field, type Fields, Form } from "../../components/forms";
 import { Grants } from "../../components/grants";
 import { Card, Table } from "../../components/layout";
+import { Loaded } from "../../components/states";
+import { count } from "../../format";
+import { usePolled } from "../../polling";
 import { CLUSTER_VERBS, KEY_VERBS, prefixOf } from "../../rights";
-import { Name, Removal, type Save } from "./change";
+import { Name, type Save } from "./change";
 
 interface Props {
   roles: Role[];
@@ -19,7 +23,14 @@ export function Roles(props: Props): JSX.Element {
     role.name !== "root" && (
       <>
         <RoleEditor {...props} role={role} />
-        <Removal kind="role" seen={role} save={props.save} />
+        <Opens
+          label="Delete"
+          subject={`role ${role.name}`}
+          title={`Delete the role ${visible(role.name)}`}
+          class="quiet"
+        >
+          {(close) => <Removal role={role} save={props.save} close={close} />}
+        </Opens>
       </>
     );
   return (
@@ -35,6 +46,41 @@ export function Roles(props: Props): JSX.Element {
         ]}
       />
     </Card>
+  );
+}
+
+async function holdersOf(role: Role): Promise<string[]> {
+  const { users } = await call<{ users: User[] }>("v1/auth/users");
+  return users.filter((user) => user.roles.includes(role.name)).map((user) => user.name);
+}
+
+/** Deletes a role only while its users are those that the dialog shows. */
+function Removal({ role, save, close }: { role: Role; save: Save; close(): void }): JSX.Element {
+  const holders = usePolled(role.name, () => holdersOf(role), Infinity);
+  const remove = async (): Promise<void> => {
+    const present = await holdersOf(role).finally(holders.reload);
+    if (JSON.stringify(present) !== JSON.stringify(holders.data)) {
+      throw new Error(
+        "The users of this role have changed, so nothing was deleted. Check the new list, and confirm again.",
+      );
+    }
+    await save({ kind: "role", name: role.name, seen: role });
+    close();
+  };
+  return (
+    <Form submit="Delete" isDangerous onSubmit={remove} onCancel={close}>
+      <Loaded from={holders}>
+        {(names) =>
+          names.length === 0 ? (
+            <p>No user holds this role.</p>
+          ) : (
+            <p>
+              {count(names.length, "user")} will lose this role: <Name name={names.join(", ")} />
+            </p>
+          )
+        }
+      </Loaded>
+    </Form>
   );
 }
 

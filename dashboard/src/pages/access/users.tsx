@@ -5,7 +5,7 @@ import { Action } from "../../components/dialog";
 import { Check, Field, type Fields } from "../../components/forms";
 import { Card, Table } from "../../components/layout";
 import { Empty } from "../../components/states";
-import { Name, Removal, type Save } from "./change";
+import { Name, type Save } from "./change";
 
 interface Props {
   users: User[];
@@ -17,7 +17,7 @@ export function Users(props: Props): JSX.Element {
   const actions = (user: User): JSX.Element => (
     <>
       <UserEditor {...props} user={user} />
-      {user.name !== "root" && <Removal kind="user" seen={user} save={props.save} />}
+      {user.name !== "root" && <Removal user={user} save={props.save} />}
     </>
   );
   return (
@@ -38,6 +38,24 @@ export function Users(props: Props): JSX.Element {
         />
       )}
     </Card>
+  );
+}
+
+function Removal({ user, save }: { user: User; save: Save }): JSX.Element {
+  return (
+    <Action
+      label="Delete"
+      subject={`user ${user.name}`}
+      title="Delete the user"
+      class="quiet"
+      submit="Delete"
+      isDangerous
+      onSubmit={() => save({ kind: "user", name: user.name, seen: user })}
+    >
+      <p>
+        This deletes <Name name={user.name} />, and ends its tokens.
+      </p>
+    </Action>
   );
 }
 

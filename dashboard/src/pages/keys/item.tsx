@@ -21,11 +21,25 @@ export function ItemCard({ item, reload }: Props): JSX.Element {
   const actions = may("write", item.key) && !internalPrefix(item.key) && (
     <>
       {!collection && (
-        <Opens label="Edit" title="Edit the value">
+        <Opens
+          label="Edit"
+          title={
+            <>
+              Edit <Key bytes={item.key} />
+            </>
+          }
+        >
           {(close) => <Editor item={item} onSaved={reload} onConflict={reload} close={close} />}
         </Opens>
       )}
-      <Opens label="Time to live" title="Set the time to live">
+      <Opens
+        label="Time to live"
+        title={
+          <>
+            Set the time to live of <Key bytes={item.key} />
+          </>
+        }
+      >
         {(close) => <Write item={item} reload={reload} close={close} />}
       </Opens>
       <Opens label="Delete" title="Delete the key">

@@ -51,9 +51,9 @@ function copies({ cluster, totals }: Overview): string {
 /** A sum over the shards, which lacks those whose size the node does not know. */
 function total({ state, totals }: Overview, sum: string): string {
   if (totals.shards_of_unknown_size === totals.shards) return "unknown";
+  const known = totals.shards_of_unknown_size === 0 ? sum : `at least ${sum}`;
   // Other nodes may go on writing to a shard whose leader this node cannot reach.
-  if (state === "unavailable") return `${sum} when last known`;
-  return totals.shards_of_unknown_size === 0 ? sum : `at least ${sum}`;
+  return state === "unavailable" ? `${known} when last known` : known;
 }
 
 function mirrorFacts(mirror: Overview["cluster"]["mirror"]): Record<string, string> {

@@ -141,7 +141,12 @@ function Collection(props: Props): JSX.Element {
                 columns={read.titles.map((title, at) => ({
                   title,
                   cell: ([, row]) => (
-                    <Cell title={title} bytes={row[at] ?? EMPTY} readMs={page.readMs} />
+                    <Cell
+                      title={title}
+                      name={props.found.name}
+                      bytes={row[at] ?? EMPTY}
+                      readMs={page.readMs}
+                    />
                   ),
                 }))}
               />
@@ -156,10 +161,12 @@ function Collection(props: Props): JSX.Element {
 
 function Cell({
   title,
+  name,
   bytes,
   readMs,
 }: {
   title: string;
+  name: Bytes;
   bytes: Bytes;
   readMs?: number;
 }): JSX.Element {
@@ -167,7 +174,15 @@ function Cell({
   return (
     <>
       <Key bytes={slice(bytes, 0, CELL_BYTES)} />…{" "}
-      <Opens label="Show all" title={title} class="link">
+      <Opens
+        label="Show all"
+        title={
+          <>
+            {title} in <Key bytes={name} />
+          </>
+        }
+        class="link"
+      >
         {(close) => (
           <div class="stack">
             <ReadAt readMs={readMs} />

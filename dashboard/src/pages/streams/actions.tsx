@@ -21,6 +21,14 @@ async function report({ onEnd }: Props, change: () => Promise<string>): Promise<
   }
 }
 
+export function GroupName({ name, group }: Pick<Queue, "name" | "group">): JSX.Element {
+  return (
+    <>
+      group <Key bytes={group} /> of the stream <Key bytes={name} />
+    </>
+  );
+}
+
 export function JobActions(props: Props & { state: State; id: number }): JSX.Element | null {
   const { queue, state, id } = props;
   if (state === "backlog") return null;
@@ -36,12 +44,12 @@ export function JobActions(props: Props & { state: State; id: number }): JSX.Ele
         subject={`message ${id}`}
         title={`${label} message ${id}`}
         submit={`${label} message`}
-        cancel="Back"
+        cancel={state === "delayed" ? "Keep message" : undefined}
         isDangerous={step === "discard"}
         onSubmit={() => report(props, change)}
       >
         <p>
-          If the message is still {state}, the group <Key bytes={queue.group} /> {effect}
+          If the message is still {state}, the <GroupName {...queue} /> {effect}
         </p>
       </Action>
     );
@@ -58,8 +66,8 @@ export function JobActions(props: Props & { state: State; id: number }): JSX.Ele
   );
 }
 
-export function AllDeadActions(props: Props & { total: number }): JSX.Element {
-  const { queue, total } = props;
+export function AllDeadActions(props: Props): JSX.Element {
+  const { queue } = props;
   const action = (step: Step, label: string, done: string, effect: string): JSX.Element => {
     const change = async (): Promise<string> =>
       `${done} ${count(await settleAll(queue, step), "dead message")}.`;
@@ -68,13 +76,12 @@ export function AllDeadActions(props: Props & { total: number }): JSX.Element {
         label={label}
         title={`${label} dead messages`}
         submit={label}
-        cancel="Back"
         isDangerous={step === "discard"}
         onSubmit={() => report(props, change)}
       >
         <p>
-          The group <Key bytes={queue.group} /> has {count(total, "dead message")}. {effect}{" "}
-          Messages that die before you confirm are included.
+          This takes every dead message in the <GroupName {...queue} />, including those that die
+          before you confirm. {effect}
         </p>
       </Action>
     );

@@ -44,7 +44,8 @@ export function Jobs(props: {
     props.onChange();
   };
   const restart = (text?: string): void => {
-    if (cursor) move([]);
+    // A navigation would close the dialog that shows a failure.
+    if (cursor && text) move([]);
     refresh(text);
   };
   const notice = [outcome, polled.data?.isOutdated && OUTDATED].filter(Boolean).join(" ");
@@ -58,9 +59,7 @@ export function Jobs(props: {
           <button type="button" onClick={() => refresh()}>
             Refresh
           </button>
-          {state === "dead" && total > 0 && (
-            <AllDeadActions queue={queue} total={total} onEnd={restart} />
-          )}
+          {state === "dead" && total > 0 && <AllDeadActions queue={queue} onEnd={restart} />}
         </div>
       </div>
       <Loaded from={polled}>

@@ -6,6 +6,7 @@ import { call } from "../../api/http";
 import { type Message, pathOf, read } from "../../api/streams";
 import { type Bytes, fromBase64, showKey } from "../../bytes";
 import { Opens } from "../../components/dialog";
+import { Key } from "../../components/layout";
 import { Empty, Loaded } from "../../components/states";
 import { Value } from "../../components/value";
 import { usePolled } from "../../polling";
@@ -14,7 +15,16 @@ const LATEST_MESSAGES = 5;
 
 export function LatestMessages({ name }: { name: Bytes }): JSX.Element {
   return (
-    <Opens label="Latest messages" subject={showKey(name)} title="Latest messages" class="quiet">
+    <Opens
+      label="Latest messages"
+      subject={showKey(name)}
+      title={
+        <>
+          Latest messages of <Key bytes={name} />
+        </>
+      }
+      class="quiet"
+    >
       {(close) => <Latest name={name} close={close} />}
     </Opens>
   );

@@ -1,4 +1,4 @@
-import type { ComponentChildren, JSX } from "preact";
+import type { JSX } from "preact";
 import type { GroupInfo, StreamInfo } from "../../api/documents";
 import { call } from "../../api/http";
 import { STATES, type State } from "../../api/queues";
@@ -9,10 +9,11 @@ import { Field, type Fields, Form } from "../../components/forms";
 import { Card, type Column, Facts, Key, PageHead, Table } from "../../components/layout";
 import { Pager } from "../../components/pager";
 import { Empty, Loaded } from "../../components/states";
-import { count, number, size, span } from "../../format";
+import { number, size, span } from "../../format";
 import { usePolled } from "../../polling";
 import { may } from "../../rights";
 import { route } from "../../route";
+import { GroupName } from "./actions";
 import { countOf } from "./figures";
 import { LatestMessages } from "./latest";
 import { moveTo, position } from "./position";
@@ -87,7 +88,7 @@ function Stream(props: StreamProps): JSX.Element {
   const actions = (
     <>
       <LatestMessages name={name} />
-      <Removal {...props}>This deletes {count(info.messages, "message")}, and all groups.</Removal>
+      <Removal {...props} />
     </>
   );
   return (
@@ -148,10 +149,7 @@ function Groups({ name, info, reload }: StreamProps): JSX.Element {
           title: "Actions",
           kind: "actions",
           cell: (group) => (
-            <Removal name={name} info={info} group={fromText(group.name)} reload={reload}>
-              Its consumers end with an error. A consumer that starts later creates the group again,
-              and gets all messages once more.
-            </Removal>
+            <Removal name={name} info={info} group={fromText(group.name)} reload={reload} />
           ),
         },
       ]}
@@ -159,37 +157,39 @@ function Groups({ name, info, reload }: StreamProps): JSX.Element {
   );
 }
 
-/** Deletes a stream, or one of its groups. */
-function Removal(
-  props: StreamProps & { group?: Bytes; children: ComponentChildren },
-): JSX.Element | null {
-  const { name, info, group, reload } = props;
+/** Deletes a stream, or one of its groups, if the stream still has the generation that was shown. */
+function Removal({
+  name,
+  info,
+  group,
+  reload,
+}: StreamProps & { group?: Bytes }): JSX.Element | null {
   if (!may("write", name)) return null;
-  // A delete takes no condition, and the dialog may have been open for long.
   const remove = async (): Promise<void> => {
-    const { generation } = await call<StreamInfo>(`${pathOf(name)}/info`);
-    if (generation !== info.generation) {
-      throw new Error(
-        "The stream was created again or restored meanwhile, so nothing was deleted. Close this dialog, and look at the stream again.",
-      );
-    }
-    await call(pathOf(name, group), { method: "DELETE" });
+    await call(`${pathOf(name, group)}?if_generation=${info.generation}`, { method: "DELETE" });
   };
   return (
     <Action
       label="Delete"
       subject={showKey(group ?? name)}
-      title={
-        <>
-          Delete <Key bytes={group ?? name} />
-        </>
-      }
+      title={group ? "Delete the group" : "Delete the stream"}
       class="quiet"
       submit="Delete"
       isDangerous
       onSubmit={() => remove().finally(reload)}
     >
-      <p>{props.children}</p>
+      {group ? (
+        <p>
+          This deletes the <GroupName name={name} group={group} />. The group's consumers end with
+          an error. A consumer that starts later creates the group again, and gets all messages once
+          more.
+        </p>
+      ) : (
+        <p>
+          This deletes the stream <Key bytes={name} /> with all its groups and messages, including
+          those that arrive before you confirm.
+        </p>
+      )}
     </Action>
   );
 }

@@ -41,15 +41,18 @@ impl Backups {
         command.args(["--point-every", POINT_EVERY]);
         command.args(cluster.ports().iter().map(|it| format!("--endpoint=http://127.0.0.1:{it}")));
         let process = Process::start(command, &self.log)?;
-        self.verify(cluster, old).with_context(|| process.log_tail())?;
+        self.verify(old).with_context(|| process.log_tail())?;
         Ok(process)
     }
 
     /// Checks that an executable reads everything that both backups have stored so far.
-    pub(super) fn verify(&self, cluster: &Cluster, launcher: &Launcher) -> anyhow::Result<()> {
+    pub(super) fn verify(&self, launcher: &Launcher) -> anyhow::Result<()> {
         [&self.scheduled, &self.manual].into_iter().try_for_each(|target| {
             retry(&format!("an intact backup in {target}"), TIMEOUT, || {
-                launcher.time_command(cluster.node(0), &["backup", "verify", target]).map(drop)
+                let output =
+                    tethered(&launcher.executable).args(["backup", "verify", target]).output()?;
+                ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+                Ok(())
             })
         })
     }

@@ -4,12 +4,12 @@
 //!
 //! If both versions have the same feature level, the steps are the same, but no node holds anything and the finish changes nothing.
 
-use anyhow::{Context, ensure};
+use anyhow::ensure;
 use ringfort_testkit::{Cluster, node_id, retry};
 use serde_json::{Value, json};
 
 use super::traffic::Traffic;
-use super::{NOTICE_TIMEOUT, mirror, replace, step};
+use super::{NOTICE_TIMEOUT, mirror, newest_level, replace, step};
 use crate::launcher::{Launcher, NODES, running};
 
 const FINISH: &str = "/v1/cluster/upgrade/finish";
@@ -58,14 +58,6 @@ pub(super) fn go_forward(
     mirror::await_following(mirror)?;
     finish(cluster, earlier_level)?;
     traffic.await_progress()
-}
-
-/// The highest feature level that the first node's version supports.
-fn newest_level(cluster: &Cluster) -> anyhow::Result<u64> {
-    retry("the first node to describe the cluster", NOTICE_TIMEOUT, || {
-        let document = cluster.document(0, "/v1/cluster")?;
-        document["upgrade"]["newest_feature_level"].as_u64().with_context(|| document.to_string())
-    })
 }
 
 /// Upgrades all nodes. An upgrade to a higher level cannot be finished before the last node has the new version.

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, ensure};
 use ringfort_testkit::{Cluster, retry};
 
-use super::restart;
 use super::traffic::Outcome;
+use super::{newest_level, restart};
 use crate::launcher::Launcher;
 
 /// The maximum time until the mirror has caught up.
@@ -33,11 +33,16 @@ pub(super) fn replace(
     await_following(mirror)
 }
 
-/// Waits until the primary's higher feature level has paused the mirror, and then follows the remedy.
-pub(super) fn upgrade(mirror: &mut Cluster, launcher: &Launcher) -> anyhow::Result<()> {
+/// Waits until the primary's higher feature level has paused the mirror, and then follows the remedy. Both versions may have the same level.
+pub(super) fn upgrade(
+    mirror: &mut Cluster,
+    primary: &Cluster,
+    launcher: &Launcher,
+) -> anyhow::Result<()> {
+    let is_same_level = newest_level(mirror)? == newest_level(primary)?;
     retry("the mirror to ask for its upgrade", TIMEOUT, || {
         let status = mirror.document(0, "/v1/mirror")?;
-        ensure!(status.to_string().contains("upgrade the mirror"), "{status}");
+        ensure!(is_same_level || status.to_string().contains("upgrade the mirror"), "{status}");
         Ok(())
     })?;
     replace(mirror, launcher, false)

@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use clap::Args;
-use ringfort_testkit::{Cluster, free_ports, node_id};
+use ringfort_testkit::{Cluster, free_ports, node_id, retry};
 use xtask::workspace::target_directory;
 
 use self::backups::Backups;
@@ -111,10 +111,10 @@ fn upgrade(
         traffic.await_progress()?;
         held::go_back(cluster, mirror, &traffic, old, new)?;
         step("verify the backups with the earlier version");
-        backups.verify(cluster, old)?;
+        backups.verify(old)?;
         held::go_forward(cluster, mirror, &traffic, new)?;
         step("upgrade the paused mirror");
-        mirror::upgrade(mirror, new)?;
+        mirror::upgrade(mirror, cluster, new)?;
         let joined = join::add_node(cluster, new)?;
         traffic.await_progress().map(|()| joined)
     })?;
@@ -155,6 +155,14 @@ fn restart(
         if holds_upgrade { options.set(HOLD, "true") } else { options.unset(HOLD) }
     });
     cluster.start_node(node)
+}
+
+/// The highest feature level that the first node's version supports.
+fn newest_level(cluster: &Cluster) -> anyhow::Result<u64> {
+    retry("the first node to describe the cluster", NOTICE_TIMEOUT, || {
+        let document = cluster.document(0, "/v1/cluster")?;
+        document["upgrade"]["newest_feature_level"].as_u64().with_context(|| document.to_string())
+    })
 }
 
 fn save_logs(cluster: &Cluster, directory: &Path) -> anyhow::Result<()> {

@@ -296,14 +296,6 @@ impl ClusterMap {
         })
     }
 
-    /// Whether a member is being drained, and has no replica left.
-    #[must_use]
-    pub fn is_drained(&self, number: NodeNumber) -> bool {
-        let mut replicas = self.groups().flat_map(|(_, placement)| placement.replicas());
-        self.member(number).is_some_and(|member| member.state == MemberState::Draining)
-            && !replicas.any(|replica| replica.id.node() == number)
-    }
-
     /// The nodes, converted for the placement functions, each in the state that a function gives it.
     pub fn members_as(&self, state: impl Fn(&MapMember) -> MemberState) -> Members {
         // Duplicate ids were excluded in `new`.
@@ -317,14 +309,6 @@ impl ClusterMap {
             !voter.quarantined && self.member(voter.id.node()).is_some_and(|node| !node.is_given_up)
         };
         placement.voters().filter(works).count() < placement.desired().nodes().len()
-    }
-
-    /// Whether a member is being drained, and has no replica left.
-    #[must_use]
-    pub fn is_drained(&self, number: NodeNumber) -> bool {
-        let mut replicas = self.groups().flat_map(|(_, placement)| placement.replicas());
-        self.member(number).is_some_and(|member| member.state == MemberState::Draining)
-            && !replicas.any(|replica| replica.id.node() == number)
     }
 
     /// The nodes, converted for the placement functions, with those that do not respond as such.

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::ONCE;
 use super::support::Pair;
-use crate::command_line::backup::support::{Bank, cluster, single, until};
+use crate::command_line::backup::support::{Bank, Shell, cluster, single, until};
 
 fn lines_of(file: &std::path::Path) -> Vec<Value> {
     std::fs::read_to_string(file)

@@ -395,6 +395,9 @@ impl<'a, H: Host> Runner<'a, H> {
         let is_named = theirs.knows(&own.cluster_id);
         self.note_pairing(is_named).await?;
         let is_final = is_successor && theirs.state() == State::HandingOver;
+        if is_final {
+            self.check_successor_level(&source).await?;
+        }
         self.take_cut(&source, own, is_named, if is_final { theirs.handover } else { 0 }).await?;
         let is_hurried = is_final || self.record.slows_source || self.record.recopying_shards > 0;
         Ok(if is_hurried { QUICK } else { BETWEEN_CUTS.max(PER_SHARD * host.shards()) })

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ringfort_request::{Cause, Code, Intent, Refusal};
+use ringfort_request::{Cause, Code, Description, Intent, Refusal};
 
 use super::{Runner, another_history};
 use crate::calls::{self, Host, meet};
@@ -49,6 +49,20 @@ impl<H: Host> Runner<'_, H> {
             State::Serving | State::HandingOver | State::Opening => Ok(()),
             _ => Err(Refusal::new(Code::Conflict, "the other cluster is no longer the primary")),
         }
+    }
+
+    /// Refuses to take over from a source with a lower feature level, which would get no changes afterwards. A source of version 0.4.0
+    /// begins such a switchover, and cancels it when the final cut stays unconfirmed.
+    pub(super) async fn check_successor_level(&self, source: &Peer) -> Result<(), Refusal> {
+        let theirs: Description = source.call(self.shards.host, 0, Intent::default()).await?;
+        let (their_level, own_level) = (theirs.feature_level, self.shards.level);
+        if their_level >= own_level {
+            return Ok(());
+        }
+        let detail = format!(
+            "this mirror refuses the switchover, because the primary has feature level {their_level} and could not follow a cluster of level {own_level}: finish the primary's upgrade first"
+        );
+        Err(Refusal::new(Code::Conflict, detail))
     }
 
     /// Refuses a source that is too old. A source can also become too old, by starting from earlier disks. Also notes the user

@@ -465,6 +465,20 @@ fn a_primary_reports_a_mirror_as_soon_as_its_own_level_is_higher() {
 }
 
 #[test]
+fn a_mirror_does_not_take_over_from_a_primary_with_a_lower_level() {
+    for (level, failure, final_of) in [(7, None, 5), (8, Some(Code::Conflict), 0)] {
+        let model = Model::new(&[], &[]);
+        let begun = Record::default().fenced(State::HandingOver, 0);
+        let peer = Some(Peer::default());
+        model.theirs.replace(Record { peer, handover: 5, is_fenced: true, ..begun });
+        model.level.set(level);
+        let mut runner = Runner::new(&model);
+        assert_eq!((round(&mut runner), runner.record.final_of), (failure, final_of));
+        assert_eq!(model.problem().contains("finish the primary's upgrade"), failure.is_some());
+    }
+}
+
+#[test]
 fn a_mirror_whose_pages_hang_stops_asking_writers_to_wait() {
     let last_wake = Some(Monotonic(0) + Duration::from_secs(50));
     let (model, source) = (Model { last_wake, ..Model::new(&[], &[]) }, Peer::default());

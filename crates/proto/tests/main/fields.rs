@@ -68,7 +68,9 @@ fn of_schema(lines: &[String]) -> Vec<String> {
 /// The same for types that derive their encoding. The list of a `oneof`'s tags is left out, because the list may grow.
 fn of_rust(lines: &[String]) -> Vec<String> {
     let (mut around, mut attribute, mut is_enumeration, mut all) = ("", None, false, Vec::new());
-    for line in lines {
+    // The formatter spreads a long list of tags over several lines.
+    let text = lines.join("\n").replace("#[prost(\n", "#[prost(").replace(",\ntags", ", tags");
+    for line in text.lines() {
         let words = line.split(|it: char| !it.is_alphanumeric() && it != '_');
         let words = words.filter(|word| !["", "pub", "crate", "super"].contains(word));
         match Vec::from_iter(words)[..] {

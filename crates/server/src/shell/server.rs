@@ -151,8 +151,7 @@ impl Server {
         write_creations(created, &to_log, &creation_durable)?;
         let pause = membership.pause_before_serving();
         note_created_groups(&mut disk, &mut membership.identity)?;
-        await_serving(&phase, &workers_done, workers.len(), pause)?;
-        log_addresses(&listeners);
+        await_serving(&phase, &workers_done, workers.len(), pause, &listeners)?;
         Ok(Self {
             startup_responder,
             phase,
@@ -278,6 +277,7 @@ fn await_serving(
     done: &Receiver<()>,
     workers: usize,
     pause: Option<Duration>,
+    listeners: &Listeners,
 ) -> Result<(), StartError> {
     phase.send_replace(Phase::Electing);
     (0..=workers).try_for_each(|_| receive(done))?;
@@ -288,6 +288,7 @@ fn await_serving(
         std::thread::sleep(pause);
     }
     phase.send_replace(Phase::Serving);
+    log_addresses(listeners);
     Ok(())
 }
 

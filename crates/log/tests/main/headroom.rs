@@ -89,6 +89,7 @@ fn after_a_restart_without_a_spare_file_puts_wait_for_a_whole_segment() {
         assert_eq!(host.said().headroom, [Headroom::Pending]);
         let used = host.disk.used();
         host.disk.set_capacity(is_full.then_some(used));
+        host.hand_over();
         assert_eq!(some_minutes(&mut host).headroom, [outcome]);
     }
 }

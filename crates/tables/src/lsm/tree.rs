@@ -506,7 +506,8 @@ mod tests {
         let directory = OpenDirectory::new(&shared, &mut shared.lock(), home.path().to_owned());
         let keys = Vec::from_iter((0..2000).map(|row| format!("{row:04}{}", "x".repeat(2000))));
         let mut rows = keys.iter().map(|key| Change { key: key.as_bytes(), value: Some(b"1") });
-        let view = LsmTree::create(directory, TablesState::default(), &mut rows).unwrap().view();
+        let tree = LsmTree::create(directory, TablesState::default(), &mut rows).unwrap();
+        let view = tree.view();
         let lengths = view.files.iter().map(|file| file.path.metadata().unwrap().len());
         let (real, reported) = (lengths.sum::<u64>(), view.stats.bytes);
         assert!((real * 99 / 100..=real).contains(&reported), "{reported} of {real} bytes");

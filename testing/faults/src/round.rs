@@ -21,10 +21,10 @@ use crate::site::{ENTRIES, Excuses, MIRROR, MIRROR_NODES, NAMES, NODES, Site};
 use crate::workloads::{Told, Workloads, bank, jobs, keys};
 
 const EPISODES: usize = 8;
-/// What the Redis edits have to cause, and the metric that shows it.
-const REDIS_PATHS: [(&str, &str); 2] = [
-    ("a long program", "ringfort_redis_long_programs_total"),
-    ("a journal", "ringfort_redis_keys_written_back_total"),
+/// What the Redis edits have to cause, the metric that shows it, and in how many percent of the rounds. A restart resets the metrics.
+const REDIS_PATHS: [(&str, &str, u64); 2] = [
+    ("a long program", "ringfort_redis_long_programs_total", 50),
+    ("a journal", "ringfort_redis_keys_written_back_total", 25),
 ];
 
 /// What outlasts a round.
@@ -108,9 +108,9 @@ impl Campaign {
         self.check_jobs(site, caller, prefix, &mut told).context(Violation)?;
         let contents = Contents::read(site, prefix)?;
         self.check_redis(site, &contents, &told).context(Violation)?;
-        for (feature, metric) in REDIS_PATHS {
+        for (feature, metric, percent_min) in REDIS_PATHS {
             let is_used = NODES.into_iter().any(|node| site.metric(node, &[metric]) > 0);
-            site.effects.count(feature, is_used, 50)?;
+            site.effects.count(feature, is_used, percent_min)?;
         }
         told.tenants.iter().try_for_each(|tenant| tenant.finish(site))?;
         let archive = backup.finish(site, prefix, contents)?;

@@ -80,6 +80,6 @@ pub(super) fn check(nodes: &Nodes, produced: u64, finished: &BTreeSet<u64>) -> a
 }
 
 fn id_of(job: &Value) -> anyhow::Result<u64> {
-    let id = job["id"].as_u64().filter(|id| job["value"] == id.to_string());
+    let id = job["id"].as_u64().filter(|id| job["value"].as_str() == Some(&id.to_string()));
     id.with_context(|| format!("{job} is not a job of the producer"))
 }

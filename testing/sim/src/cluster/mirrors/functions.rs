@@ -49,7 +49,7 @@ pub(super) fn check(journal: &Journal) -> Result<(), Violation> {
                 }
             }
             (None, Some(version)) if counts => {
-                library.handle_call(version, used.sent, used.returned)?
+                library.handle_call(version, used.sent, used.returned)?;
             }
             (None, _) if version.is_some() || used.reply.is_empty() => {}
             _ => return Err(violation("redis_replies_fit", format!("{used:?}"))),

@@ -280,6 +280,7 @@ fn refusals(path: &str, method: &str) -> Vec<Code> {
             }
             ("POST", "ack" | "extend" | "release") => &[IdempotencyMismatch],
             ("PUT" | "PATCH", _) => &[StorageFull],
+            ("DELETE", _) => &[Code::PreconditionFailed],
             ("GET", "watch" | "channels" | "{name}") => &[HistoryGone],
             (_, "info" | "{id}" | "backlog" | "delayed" | "pending" | "waiting" | "dead") => {
                 &[KeyNotFound]

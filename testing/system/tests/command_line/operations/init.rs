@@ -139,7 +139,7 @@ fn only_a_node_that_may_form_the_cluster_needs_the_root_password() {
     let own = home.join("cluster/nodes/c");
     std::fs::remove_file(own.join("root.password")).unwrap();
     let refused = run_in(&own, "check-config ringfort.toml").exits(2);
-    assert!(refused.text().contains("root.password cannot be read"), "{refused:?}");
+    assert!(refused.stderr.contains("root.password cannot be read"), "{refused:?}");
     let mut replacing = command_in(&own, "check-config ringfort.toml");
     replacing.env("RINGFORT_CLUSTER__REPLACE", "c");
     finish(replacing, b"").exits(0);

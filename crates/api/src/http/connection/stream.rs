@@ -88,6 +88,9 @@ impl<I: AsyncRead + Unpin> AsyncRead for Stream<I> {
             true => self.link.turn.borrow().shortest_read_bytes(),
             false => self.link.turn.borrow().short_read_bytes(),
         });
+        // hyper reads the preface as HTTP/1, and would take dozens of requests with it.
+        let preface = self.link.turn.borrow().preface_bytes(self.link.is_http2.get());
+        let bytes_max = preface.filter(|_| self.link.footprint.is_memory_short()).or(bytes_max);
         if self.link.turn.borrow().is_over() || bytes_max == Some(0) {
             cx.waker().wake_by_ref();
             return Poll::Pending;

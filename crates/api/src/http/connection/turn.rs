@@ -64,6 +64,11 @@ impl Turn {
         if self.frames == 0 { self.skip_bytes + LENGTH_BYTES - self.length_bytes } else { 0 }
     }
 
+    /// How many bytes are missing until a connection can be known to use HTTP/2, if it is not known yet.
+    pub(crate) fn preface_bytes(&self, is_http2: bool) -> Option<usize> {
+        Some(self.skip_bytes).filter(|bytes| *bytes > 0 && !is_http2)
+    }
+
     /// Follows the input. `is_http2` is true from the read that completes the preface.
     pub(crate) fn note_read(&mut self, mut bytes: &[u8], is_http2: bool) {
         loop {
@@ -90,6 +95,7 @@ mod tests {
     #[test]
     fn without_memory_each_turn_completes_one_frame() {
         let mut turn = Turn::default();
+        assert_eq!(turn.preface_bytes(false), Some(HTTP2_PREFACE.len()));
         turn.note_read(HTTP2_PREFACE, true);
         let frames = [[0, 0, 2, 1, 0, 0, 0, 0, 1, 7, 7]; 3].concat();
         let (mut rest, mut left) = (&frames[..], Vec::new());

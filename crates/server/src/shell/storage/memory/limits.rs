@@ -39,7 +39,7 @@ impl Bound {
     /// By how many bytes the smallest writes may exceed the limit. The use of the setting includes code, which the kernel can drop. The other
     /// limits are hard.
     pub(crate) fn overdraft(self) -> u64 {
-        if self.source == Source::Setting { self.limit / CODE_SHARE / 2 } else { 0 }
+        if self.source == Source::Setting { CODE_BYTES_MIN.min(self.limit / CODE_SHARE) } else { 0 }
     }
 }
 
@@ -48,6 +48,8 @@ const NO_LIMIT: u64 = 1 << 60;
 const STATM: &str = "/proc/self/statm";
 /// The program's code counts up to this fraction of the setting. The kernel maps far more code than runs, and can drop those pages again.
 const CODE_SHARE: u64 = 16;
+/// A node that serves clients has at least this much code in memory.
+const CODE_BYTES_MIN: u64 = 16 << 20;
 const MEMINFO: &str = "/proc/meminfo";
 
 /// The limits of this process.

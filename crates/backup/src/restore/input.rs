@@ -146,7 +146,7 @@ impl<'a> Input<'a> {
 
 /// Refuses to replace keys with the newest point of a source if the cluster has reported a newer point, which is in another place.
 /// A cluster with backups of its own also refuses the point of another cluster, because the source is then probably the wrong one.
-/// A point that the user has chosen is never refused, and neither is the backup of another cluster that the user has named.
+/// A point, a file or another cluster that the user has named is never refused. A time permits an older point, but chooses no cluster.
 pub(super) fn refuse_outdated(
     restore: &Restore<'_>,
     point: &Verified,
@@ -154,17 +154,15 @@ pub(super) fn refuse_outdated(
 ) -> Result<(), Error> {
     let Choice { at_ms, point: named, cluster: named_cluster } = &restore.choice;
     let is_foreign = point.cluster_id != cluster.origin.cluster_id;
-    let is_chosen = is_foreign && named_cluster.is_some()
-        || at_ms.is_some()
-        || named.is_some()
-        || restore.source.file.is_some();
+    let is_chosen =
+        is_foreign && named_cluster.is_some() || named.is_some() || restore.source.file.is_some();
     let (name, newest_ms) = (&cluster.last_backup, cluster.last_backup_unix_ms);
     // The cluster dates a backup by its own clock, so the same point can have two times.
     let doubt_ms = if *name == point.name { point.uncertainty.later_ms } else { 0 };
     if !restore.replaces || is_chosen {
         return Ok(());
     }
-    if newest_ms <= point.unix_ms.saturating_add(doubt_ms.saturating_mul(2)) {
+    if at_ms.is_some() || newest_ms <= point.unix_ms.saturating_add(doubt_ms.saturating_mul(2)) {
         if !is_foreign {
             return Ok(());
         }

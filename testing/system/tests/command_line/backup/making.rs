@@ -69,7 +69,9 @@ fn a_backup_of_a_mirror_lacks_the_range_that_a_restore_has_closed_on_the_primary
         .says("backed up at most");
     assert_eq!(last_good(&mirror), before);
     primary.ok("backup restore good.rfb --resume --yes");
-    primary.ok("backup restore b --replace --partial --yes --at 0s");
+    let status = mirror.run("cluster status -o json").json();
+    let id = status["cluster_id"].as_str().unwrap();
+    primary.ok(&format!("backup restore b --replace --partial --yes --cluster {id}"));
     assert_eq!(primary.items("r/").len(), 500);
 }
 

@@ -279,6 +279,7 @@ fn a_newer_backup_of_another_cluster_replaces_keys_only_if_it_is_chosen() {
     let plan = other.ok("backup restore other/ --replace --dry-run -o json").json();
     let choice = format!("--cluster {}", plan["cluster_id"].as_str().unwrap());
     own.run("backup restore other/ --replace --yes").exits(2).says(&choice);
+    own.run("backup restore other/ --replace --yes --at 0s").exits(2).says(&choice);
     assert_eq!(own.ok("kv get k").text(), "own");
     own.ok(&format!("backup restore other/ --replace --yes {choice}"));
     assert_eq!(own.ok("kv get k").text(), "other");

@@ -19,6 +19,8 @@ use crate::shell::start::start_error::{StartError, system};
 
 const UNCONFIRMED: &str =
     "the leader of the catalog has not yet confirmed this node's users and roles";
+const UNCONFIRMED_WITHOUT_PASSWORD: &str = "this node waits for the users and roles of its cluster. It cannot form a new cluster, because \
+    security.root_password_file does not exist: to form one, create that file and restart this node";
 const OUTDATED: &str = "this node has not reached the leader of the catalog within security.auth_staleness, so its users and \
     roles may be outdated: use another node, or start a majority of the nodes";
 const NOT_ENABLED: &str = "authentication is being turned on for security.root_password_file; the log says what it waits for";
@@ -71,7 +73,8 @@ impl AccountsCopy {
         let has_marker =
             data_dir.join(AUTH_MARKER).try_exists().map_err(system("the data directory"))?;
         let is_guarded = has_marker || file.is_some() || options.is_required;
-        let trust = if is_guarded { Trust::never(UNCONFIRMED) } else { Trust::ALWAYS };
+        let why = if lacks_first_password { UNCONFIRMED_WITHOUT_PASSWORD } else { UNCONFIRMED };
+        let trust = if is_guarded { Trust::never(why) } else { Trust::ALWAYS };
         let guarded_since = is_guarded.then(Monotonic::default);
         Ok(Self {
             authenticator: Authenticator::new(

@@ -289,3 +289,30 @@ fn only_root_forms_a_cluster_that_has_a_password_file() -> Result<()> {
     })?;
     cluster.await_ready(0)
 }
+
+#[test]
+fn a_node_without_its_password_file_forms_no_cluster_and_serves_only_with_authentication()
+-> Result<()> {
+    let missing = Setup::new()?.file("missing");
+    let mut cluster =
+        Cluster::prepare_growing(2, 1, |_, options| options.set("cluster.shards", "2"))?;
+    cluster
+        .node_mut(1)
+        .set_options(|of| of.set("security.root_password_file", &missing.to_string_lossy()));
+    cluster.spawn(1)?;
+    let mut anonymous = HttpClient::new(cluster.node(1).port()).with_timeout(TIMEOUT);
+    wait_until("the node to listen", TIMEOUT, || Ok(anonymous.get("/livez").ok()))?;
+    let init = anonymous.call("POST", "/v1/cluster/init")?;
+    ensure!(init.status == 503 && init.text().contains("create that file"), "{}", init.text());
+
+    cluster.start_node(0)?;
+    wait_until("the node to know its cluster", TIMEOUT, || {
+        // The node can close a connection when it has joined.
+        let Ok(answer) = anonymous.get("/v1/kv/key") else { return Ok(None) };
+        ensure!(answer.status == 503, "{}", answer.text());
+        Ok(answer.text().contains("never had authentication on").then_some(()))
+    })?;
+    manage(cluster.node(0), "POST", "enable", &json!({"password": password("root")}))?;
+    await_whoami(&mut anonymous, 401)?;
+    await_whoami(&mut client(cluster.node(1), &basic("root")), 200)
+}

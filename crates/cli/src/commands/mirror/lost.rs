@@ -95,7 +95,7 @@ impl<'a> File<'a> {
         let Differences { names, is_overwritten } = differences(old, new).await.map_err(failed)?;
         if !names.is_empty() {
             output::say(&format!(
-                "warning: the two clusters differ in {}. The new primary lacks a change or a removal that you made here shortly before the promotion or after it, so repeat such a change there",
+                "warning: the two clusters differ in {}. Either cluster may have the newer state. If you made a change or a removal here shortly before the promotion or after it, repeat that on the new primary",
                 names.join(", ")
             ));
         }
@@ -141,7 +141,7 @@ async fn back_up(arguments: &RejoinArguments) -> Result<String, Failure> {
     }
     let key = if made.key_id.is_some() { " --key-file FILE" } else { "" };
     Ok(format!(
-        "backed up this cluster to {location}, which has {ONLY_IN_BACKUP}. To read them, run `ringfort backup restore {location} --prefix PREFIX --into UNUSED{key}` on the new primary. Add --with-expired for keys that have expired by then, and --with-users for users and quotas"
+        "backed up this cluster to {location}, which has {ONLY_IN_BACKUP}. To read them, run `ringfort backup restore {location} --prefix PREFIX --into UNUSED{key}` on the new primary. Add --with-expired for keys that have expired by then. To read the users and quotas, restore with --with-users into a separate cluster, because on the new primary that would undo revocations"
     ))
 }
 

@@ -211,7 +211,8 @@ fn a_rejoin_names_and_saves_lost_changes_of_users_and_quotas() {
     pair.mend();
     pair.east
         .ok("mirror rejoin --save-lost lost.jsonl")
-        .says(r#"differ in user "ada", role "revoked", quota "shop"."#);
+        .says(r#"differ in user "ada", role "revoked", quota "shop"."#)
+        .says("would undo revocations");
     pair.west.ok("backup restore lost.jsonl.rfb --into old/ --with-users --yes");
     pair.west.ok("auth user show ada");
     assert!(pair.west.ok("quota list").text().contains("shop/"));

@@ -21,7 +21,7 @@ mod votes;
 use std::collections::{BTreeMap, VecDeque};
 
 use ringfort_replica::Ticket;
-use ringfort_request::{Cause, Code, Refusal, RequestResult, Response, ShardAnswer, Stages};
+use ringfort_request::{Code, Refusal, RequestResult, Response, ShardAnswer, Stages};
 use ringfort_types::{Monotonic, Outcome};
 
 use super::layout::Layout;
@@ -156,13 +156,33 @@ impl Transactions {
         };
         let Some(run) = self.running.remove(&ticket) else { return };
         self.bytes -= run.plan.bytes;
-        let is_unserved = |refusal: &Refusal| {
-            refusal.has_cause(&Cause::NoLeader) && refusal.outcome == Some(Outcome::NotApplied)
-        };
         if answer.as_ref().is_err_and(is_unserved) && worker.is_elsewhere(run.plan.parts[0].shard) {
             worker.give_back(ticket, run.context, run.plan.into_request());
         } else {
             worker.answer(ticket, run.stages(now), answer);
         }
+    }
+}
+
+/// Whether the transaction was certainly not applied, and another leader could run it.
+fn is_unserved(refusal: &Refusal) -> bool {
+    refusal.code == Code::Unavailable && refusal.outcome == Some(Outcome::NotApplied)
+}
+
+#[cfg(test)]
+mod tests {
+    use ringfort_raft::{LeaderHint, ProposeError};
+
+    use super::*;
+    use crate::pending::{Kind, Pending};
+
+    #[test]
+    fn a_transaction_begins_again_only_if_its_decision_was_never_proposed() {
+        let mut pending = Pending::new();
+        let [waiting, proposed] =
+            [(); 2].map(|()| pending.insert(Monotonic(0), Monotonic(1), Kind::Write, ()));
+        let error = ProposeError::NotLeader(LeaderHint::default());
+        assert!(is_unserved(&pending.refuse(waiting, &error).unwrap().1.unwrap_err()));
+        assert!(!is_unserved(&pending.lose(vec![proposed])[0].1));
     }
 }

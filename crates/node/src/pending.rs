@@ -88,6 +88,11 @@ impl<W> Pending<W> {
         self.deadline(ticket).is_some()
     }
 
+    pub(crate) fn waiter_mut(&mut self, ticket: Ticket) -> Option<&mut W> {
+        let (_, waiting) = self.waiting.find_mut(hash(ticket), |(known, _)| *known == ticket)?;
+        Some(&mut waiting.waiter)
+    }
+
     /// Removes and returns the request of a ticket; `None` if it was answered already.
     pub(crate) fn take(&mut self, ticket: Ticket) -> Option<Waiting<W>> {
         let entry = self.waiting.find_entry(hash(ticket), |(known, _)| *known == ticket).ok()?;

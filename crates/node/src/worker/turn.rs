@@ -184,11 +184,7 @@ impl Worker {
             self.finish_read(now, ticket);
         }
         for (ticket, error) in out.refused.drain(..) {
-            let refused = self.requests.pending.refuse(ticket, &error);
-            if let Some((Waiter::Part { gathering, .. }, Err(refusal))) = &refused {
-                self.large.refuse_rest_of_batch(&mut answers!(self), *gathering, refusal.code);
-            }
-            self.answers().answer_all(refused);
+            self.handle_unproposed(now, ticket, error);
         }
         if self.follows.is_due() {
             self.following().poll(now);

@@ -143,6 +143,7 @@ impl Answers<'_> {
                     self.answer_after(stages, waiter, result.map(Response::Operation));
                 }
             }
+            Waiter::Held(held) => self.answer_after(stages, held.waiter, result),
             Waiter::Round(round) => self.handle_round(round, result, stages),
             Waiter::Catalog(id) => self.requests.to_catalog.push_back((id, result)),
             Waiter::Returned { waiter, attempts, search } => {

@@ -1,9 +1,12 @@
-//! Enqueues the [commands that have waited](super::large), or forwards them if their shard has a new leader. This file owns no state.
+//! Enqueues the [commands that have waited](super::large), or forwards them if their shard has a new leader. Writes that have waited in
+//! their replica are forwarded too. This file owns no state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use ringfort_proto::RequestId;
+use ringfort_raft::ProposeError;
+use ringfort_replica::Ticket;
 use ringfort_replica::command::{CommandIdentity, POSITION_SINGLE, SessionWrite};
 use ringfort_request::{Batch, Cause, Code, Identity, Operation, Request, Write};
 use ringfort_types::{GroupId, Key, Monotonic};
@@ -11,11 +14,11 @@ use ringfort_types::{GroupId, Key, Monotonic};
 use super::command::Command;
 use super::large::{Waiting, refuse_waiting};
 use super::routing::{Place, Routing, routing};
-use super::waiter::Waiter;
+use super::waiter::{Held, Waiter};
 use crate::pending::Kind;
-use crate::worker::Worker;
 use crate::worker::admission::{growth_of, refused};
 use crate::worker::quotas::Verdict;
+use crate::worker::{Answers, Worker, answers};
 
 /// The longest wait for room in a quota.
 const QUOTA_WAIT_MAX: Duration = Duration::from_secs(1);
@@ -62,6 +65,47 @@ impl Worker {
         }
     }
 
+    /// Keeps the request of a command that waits in its replica, if the command is a whole write of this node's client.
+    #[cold]
+    pub(super) fn keep_for_next_leader(&mut self, ticket: Ticket, command: &Command<'_>) {
+        let &Command { context, group, identity, atomic, operations, step, kind } = command;
+        let (Some(shard), None, Kind::Write) = (group.shard(), step, kind) else { return };
+        let Some(waiter) = self.requests.pending.waiter_mut(ticket) else { return };
+        if !matches!(waiter, Waiter::Host(_) | Waiter::Returned { .. }) {
+            return;
+        }
+        let identity = identity_of(identity.clone());
+        let request = match operations {
+            [operation] if !atomic => {
+                Request::of_write(shard, Write { operation: operation.clone(), identity })
+            }
+            _ => Request::Atomic(Batch { operations: operations.to_vec(), atomic, identity }),
+        };
+        let client = std::mem::replace(waiter, Waiter::DISCARD);
+        let held = Held { waiter: client, context: context.clone(), shard, request };
+        *waiter = Waiter::Held(Box::new(held));
+    }
+
+    /// Forwards or refuses a request whose command was never proposed.
+    pub(in crate::worker) fn handle_unproposed(
+        &mut self,
+        now: Monotonic,
+        ticket: Ticket,
+        error: ProposeError,
+    ) {
+        let Some((waiter, result)) = self.requests.pending.refuse(ticket, &error) else { return };
+        if let (Waiter::Part { gathering, .. }, Err(refusal)) = (&waiter, &result) {
+            self.large.refuse_rest_of_batch(&mut answers!(self), *gathering, refusal.code);
+        }
+        match waiter {
+            Waiter::Held(held) if routing!(self).place_of(held.shard) == Place::Elsewhere => {
+                let Held { waiter, context, shard, request } = *held;
+                self.forward(now, &context, shard, request, waiter);
+            }
+            waiter => self.answers().answer(waiter, result),
+        }
+    }
+
     /// Forwards waiting commands whose shards got a leader on another node.
     fn redirect_large(&mut self, now: Monotonic) {
         let groups: BTreeSet<GroupId> = self.large.queue.iter().map(|each| each.group).collect();
@@ -99,13 +143,7 @@ impl Worker {
             CommandIdentity::None => true,
         };
         let may_go = is_alone && is_whole && step.is_none();
-        let identity = match identity {
-            CommandIdentity::None => Identity::None,
-            CommandIdentity::Key { key, .. } => Identity::IdempotencyKey(key),
-            CommandIdentity::Session(SessionWrite { session, sequence, lowest_open, .. }) => {
-                Identity::Session { session, sequence, lowest_open }
-            }
-        };
+        let identity = identity_of(identity);
         // Only requests of this node's clients are forwarded: a forwarded request is not forwarded again.
         let is_own = match &waiter {
             Waiter::Host(_) => true,
@@ -164,5 +202,16 @@ impl Worker {
         self.answers().answer_all(waiter.map(|waiter| (waiter, Err(refusal.clone()))));
         let detail = format!("an earlier write of the same key was refused: {}", refusal.detail);
         refuse_waiting(&mut self.answers(), behind, &refusal.with_detail(detail));
+    }
+}
+
+/// The identity as the client has sent it.
+fn identity_of(identity: CommandIdentity) -> Identity {
+    match identity {
+        CommandIdentity::None => Identity::None,
+        CommandIdentity::Key { key, .. } => Identity::IdempotencyKey(key),
+        CommandIdentity::Session(SessionWrite { session, sequence, lowest_open, .. }) => {
+            Identity::Session { session, sequence, lowest_open }
+        }
     }
 }

@@ -307,12 +307,13 @@ impl Worker {
                 open.replica.forget_pending_deadlines();
             }
             let until = command.until(now);
-            open.replica.submit(
-                engine,
-                now,
-                Submitted { ticket, identity, atomic, operations, step, until },
-            )
+            let submitted = Submitted { ticket, identity, atomic, operations, step, until };
+            let result = open.replica.submit(engine, now, submitted);
+            result.map(|()| open.replica.proposals().is_latest(ticket))
         })?;
+        if matches!(enqueued, Ok(false)) {
+            self.keep_for_next_leader(ticket, command);
+        }
         if let Err(error) = enqueued {
             // The waiter is answered like all others that the closed shard gives up.
             self.stores().close(group, &error);

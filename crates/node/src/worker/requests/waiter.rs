@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ringfort_request::{Stage, Stages};
+use ringfort_request::{Context, Request, Stage, Stages};
 use ringfort_retry::RetryState;
 use ringfort_types::{NodeNumber, ShardId};
 
@@ -21,6 +21,8 @@ pub(crate) enum Waiter {
     Round(u64),
     /// A request that was first tried on other nodes and is now served here. Its earlier attempts may have been executed.
     Returned { waiter: Box<Waiter>, attempts: RetryState, search: Search },
+    /// A client of this node whose write is deferred or waits for a lock.
+    Held(Box<Held>),
     /// One operation of a batch, at its position, or one part of a listing.
     Part { gathering: u64, position: usize },
     /// Several operations of a batch: the position of each, and whether it is a write.
@@ -30,6 +32,15 @@ pub(crate) enum Waiter {
 impl Waiter {
     /// An answer for this waiter is dropped.
     pub(crate) const DISCARD: Self = Self::Operations { gathering: 0, parts: Vec::new() };
+}
+
+/// A write that its replica has not queued at once. The request is kept, because the next leader may have to execute it.
+#[derive(Debug)]
+pub(crate) struct Held {
+    pub(in crate::worker) waiter: Waiter,
+    pub(in crate::worker) context: Context,
+    pub(in crate::worker) shard: ShardId,
+    pub(in crate::worker) request: Request,
 }
 
 /// The search for a node that serves a request.

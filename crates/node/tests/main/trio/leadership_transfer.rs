@@ -4,14 +4,15 @@ use std::time::Duration;
 
 use ringfort_disk::Lane;
 use ringfort_raft::Change;
-use ringfort_request::{Code, Condition, Consistency, Get, Identity, Operation};
-use ringfort_types::{FeatureLevel, GroupId, NodeNumber, Outcome};
+use ringfort_request::{Code, Condition, Consistency, Get, Identity, Operation, Write};
+use ringfort_types::{FeatureLevel, GroupId, Key, NodeNumber, Outcome, Version};
 
+use super::listings::send_placements;
 use super::slow_disk::send_write;
 use super::term_checks::quiesced;
 use super::without_leases::{ID, key};
 use super::{SHARDS, Trio, replica};
-use crate::support::{Requests, context};
+use crate::support::{Requests, context, shard_of};
 
 /// Three nodes, where one follower of a shard has the whole log and the other lacks the newest write. Returns the leader and those two.
 fn uneven(seed: u64) -> (Trio, u16, u16, u16) {
@@ -99,6 +100,33 @@ fn a_proposed_write_is_answered_before_the_transfer_unless_the_disk_hangs() {
         let outcome = trio.answers[&trio.writes].as_ref().err().map(|refusal| refusal.outcome);
         assert_eq!(outcome, hangs.then_some(Some(Outcome::Unknown)));
     }
+}
+
+/// A conditional write is deferred while a put that has already expired is not applied.
+#[test]
+fn a_deferred_write_goes_to_the_next_leader() {
+    let mut trio = Trio::new(34);
+    send_placements(&mut trio);
+    let leader = trio.elect(SHARDS[0]);
+    trio.cut_off.insert((leader + 2) % 3);
+    trio.node(leader).disk().stall(Lane::Log, true);
+    let name = |number: u64| Key::new(format!("brief-{number}")).unwrap();
+    let brief = (0..).map(name).find(|key| shard_of(key) == SHARDS[0]).unwrap();
+    for (id, key, ttl, condition) in [
+        (ID, brief, Some(Duration::from_millis(1)), Condition::Always),
+        (ID + 1, key(), None, Condition::version(Version::ABSENT)),
+    ] {
+        let operation = Operation::Put { key, value: "v".into(), ttl, condition };
+        let (now, write) = (trio.now, Write { operation, identity: Identity::None });
+        trio.node(leader).worker().write(now, &context(now), &write, id).unwrap();
+        trio.run(Duration::from_millis(20));
+    }
+    let successor = hand_over_without_third_node(&mut trio, leader);
+    trio.cut_off.clear();
+    trio.node(leader).disk().stall(Lane::Log, false);
+    trio.until("the write is answered", |trio| trio.answers.contains_key(&(ID + 1)));
+    assert!(trio.answers[&(ID + 1)].is_ok(), "{:?}", trio.answers[&(ID + 1)]);
+    assert_eq!(trio.leader(SHARDS[0]), Some(successor));
 }
 
 /// A move to a new node can remove the leader, which steps down as soon as its removal is committed. A write that it has queued but not

@@ -113,6 +113,13 @@ impl Proposals {
         self.locking.waiting_bytes
     }
 
+    /// Whether this request is the latest in the queue or the log. A command that is deferred or waits for a lock is in neither.
+    #[inline]
+    #[must_use]
+    pub fn is_latest(&self, ticket: Ticket) -> bool {
+        self.tickets.back() == Some(&Some(ticket))
+    }
+
     /// Whether a command or a Redis program waits for a lock.
     #[must_use]
     pub fn awaits_lock(&self) -> bool {

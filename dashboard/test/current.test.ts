@@ -88,6 +88,24 @@ test("a watch that has lost its history reads the key and the tree again", async
   await hasRows(tab, "lost/a", "lost/c");
 });
 
+test("a watch is not live while its server hangs, and says why", async () => {
+  const tab = await openFolder("hangs");
+  await watch(tab);
+  await card(tab).getByText(WATCHED).waitFor();
+  const router = cluster.processes.get("router");
+  router?.kill("SIGSTOP");
+  try {
+    // The watch gives up its connection later than this.
+    await tab.page.getByText(/^live$/).waitFor({ state: "detached", timeout: 9000 });
+    await tab.misses(WATCHED);
+    await tab.sees("does not answer");
+  } finally {
+    router?.kill("SIGCONT");
+  }
+  await tab.sees(/^live$/);
+  await tab.misses("does not answer");
+});
+
 test("a listing that arrives after a change does not undo the change", async () => {
   const tab = await openFolder("race");
   await tab.page.route(

@@ -270,6 +270,18 @@ test("a delete spares a stream that is created again while the request is on its
   assert.deepEqual([messages, groups.length], [1, 1]);
 });
 
+test("a group that was created again with other settings is not deleted", async () => {
+  const group = await queue("recreated", { max_deliveries: 1 }, ["job"]);
+  const tab = await open(`${ui}?prefix=recreated`);
+  await tab.click("Delete workers");
+  await cluster.call("DELETE", group);
+  await cluster.call("PUT", group, { jitter: true, max_deliveries: 2 });
+  await tab.click("Delete");
+  await tab.sees("It has been changed since you opened it");
+  const { groups } = await cluster.call("GET", "/v1/streams/recreated/info");
+  assert.equal(groups[0].max_deliveries, 2);
+});
+
 test("a dialog names its stream, shows no count, and ends with a navigation", async () => {
   await deadQueue("left", 7);
   const tab = await open(`${ui}?prefix=left`);

@@ -15,7 +15,7 @@ import { navigate, route } from "../../route";
 const ROWS_MAX = 50;
 const DRAW_MS = 250;
 
-interface Props extends Watcher {
+interface Props extends Omit<Watcher, "onCause"> {
   prefix: Bytes;
   state: WatchState;
 }
@@ -63,6 +63,7 @@ function Feed(props: Props): JSX.Element {
   const { state, onState } = props;
   const [starts, setStarts] = useState(0);
   const [error, setError] = useState<Error>();
+  const [cause, onCause] = useState<Error>();
   const latest = useRef(props);
   latest.current = props;
   useEffect(() => {
@@ -78,7 +79,8 @@ function Feed(props: Props): JSX.Element {
       setStarts((old) => old + 1);
       latest.current.onStart();
     };
-    watch(props.prefix, { onStart, onChanges, onState }, stop.signal).catch((failure: Error) => {
+    const watcher = { onStart, onChanges, onState, onCause };
+    watch(props.prefix, watcher, stop.signal).catch((failure: Error) => {
       setError(failure);
       onState("connecting");
     });
@@ -104,15 +106,16 @@ function Feed(props: Props): JSX.Element {
           {starts > 1 && "; others were missed, so the keys were read again"}
         </small>
       </p>
+      {cause && <Failure error={cause} />}
       {seen.length === 0 ? (
-        <Empty title="Nothing has changed yet" />
+        !cause && <Empty title="Nothing has changed yet" />
       ) : (
         <Table
           label="Changes"
           rows={seen}
           id={(change) => change.number}
           columns={[
-            { title: "Time (UTC)", cell: (change) => clock(change.time) },
+            { title: "Received (UTC)", cell: (change) => clock(change.time) },
             { title: "Change", cell: (change) => <Badge state={change.type} /> },
             { title: "Key", cell: opener },
             { title: "Version", kind: "number", cell: (change) => change.version },

@@ -2,6 +2,7 @@ import type { JSX } from "preact";
 import type { GroupInfo, StreamInfo } from "../../api/documents";
 import { call } from "../../api/http";
 import { STATES, type State } from "../../api/queues";
+import { refuseStale } from "../../api/stale";
 import { pathOf } from "../../api/streams";
 import { type Bytes, EMPTY, fromBase64, fromText, parseKey, showKey, toPercent } from "../../bytes";
 import { Action } from "../../components/dialog";
@@ -157,7 +158,15 @@ function Groups({ name, info, reload }: StreamProps): JSX.Element {
   );
 }
 
-/** Deletes a stream, or one of its groups, if the stream still has the generation that was shown. */
+function settingsOf({ groups }: StreamInfo, name: Bytes): unknown {
+  const group = groups.find((one) => fromText(one.name) === name);
+  return group && [group.max_deliveries, group.backoff_ms, group.jitter];
+}
+
+/**
+ * Deletes a stream, or one of its groups, if the stream still has the generation that was shown. A group has no generation of its own,
+ * so its settings are compared too.
+ */
 function Removal({
   name,
   info,
@@ -166,6 +175,10 @@ function Removal({
 }: StreamProps & { group?: Bytes }): JSX.Element | null {
   if (!may("write", name)) return null;
   const remove = async (): Promise<void> => {
+    if (group) {
+      const present = await call<StreamInfo>(`${pathOf(name)}/info`);
+      refuseStale(settingsOf(info, group), settingsOf(present, group));
+    }
     await call(`${pathOf(name, group)}?if_generation=${info.generation}`, { method: "DELETE" });
   };
   return (

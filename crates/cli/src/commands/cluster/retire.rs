@@ -50,7 +50,9 @@ pub(super) async fn run(arguments: &RetireArguments) -> Result<Exit, Failure> {
     let addresses = client_addresses(&survey, node);
     let edits = edits(&survey, id.as_str(), node, &addresses);
     if let Some(node) = node {
-        check_backups(&cluster, &survey, id.as_str())?;
+        if let Some(warning) = check_backups(&cluster, &survey, id.as_str())? {
+            output::say(&warning);
+        }
         // A drain that has begun reports a lack of space by itself.
         if node.state != NodeState::Draining {
             check_space(&cluster, &survey, id.as_str())?;
@@ -156,21 +158,32 @@ fn with_other_nodes(
     connection.waiting_client_at(&access)
 }
 
-/// Refuses to retire the only node that can make the scheduled backups. If a node does not answer, the status warns after the removal instead.
-fn check_backups(cluster: &ClusterReport, survey: &Survey, id: &str) -> Result<(), Failure> {
+/// Refuses to retire the only node that can make the scheduled backups.
+///
+/// Returns a warning if no remaining node is known to have a target. That is no refusal, because the repair after a lost node must not wait.
+fn check_backups(
+    cluster: &ClusterReport,
+    survey: &Survey,
+    id: &str,
+) -> Result<Option<String>, Failure> {
     let has_target =
         |node: &str| Some(setting(report_of(survey, node)?, "backup.target").is_some());
     let is_scheduled = cluster.backups.as_ref().is_some_and(|record| record.active().is_some());
-    let mut others = cluster.nodes.iter().filter(|it| it.id != id && it.state != NodeState::Left);
-    if is_scheduled
-        && has_target(id) == Some(true)
-        && others.all(|it| has_target(&it.id) == Some(false))
-    {
+    let others = cluster.nodes.iter().filter(|it| it.id != id && it.state != NodeState::Left);
+    let targets = Vec::from_iter(others.map(|it| has_target(&it.id)));
+    if !is_scheduled || targets.contains(&Some(true)) {
+        return Ok(None);
+    }
+    let all_answer = !targets.contains(&None);
+    if all_answer && has_target(id) == Some(true) {
         return Err(Failure::not_done(format_args!(
             "only node {id} has backup.target, so the scheduled backups would stop: give another node the [backup] settings of node {id} and restart that node, or run `ringfort backup schedule --off`; nothing was changed"
         )));
     }
-    Ok(())
+    let nodes = if all_answer { "no remaining node" } else { "no remaining node that answers" };
+    Ok(Some(format!(
+        "warning: {nodes} has backup.target, so no scheduled backup is made: give a node the [backup] settings and restart that node"
+    )))
 }
 
 fn report_of<'a>(survey: &'a Survey, id: &str) -> Option<&'a DiagnosticsReport> {
@@ -281,6 +294,27 @@ mod tests {
         let reports = vec![serde_json::from_value(report).unwrap()];
         let survey = Survey { reports, ..Survey::default() };
         check_space(&serde_json::from_value(cluster).unwrap(), &survey, "b").is_ok()
+    }
+
+    #[test]
+    fn the_loss_of_the_last_backup_target_is_refused_or_named() {
+        // The nodes without a report are down.
+        let check = |enabled: bool, targets: &[(&str, Option<&str>)]| {
+            let nodes = ["a", "b", "c"].map(|id| json!({"id": id, "state": "active"}));
+            let cluster = json!({"nodes": nodes, "backups": {"schedule": {"enabled": enabled}}});
+            let reports = Vec::from_iter(targets.iter().map(|(node, target)| {
+                let report = json!({"node": node, "settings": {"backup.target": target}});
+                serde_json::from_value::<DiagnosticsReport>(report).unwrap()
+            }));
+            let survey = Survey { reports, ..Survey::default() };
+            check_backups(&serde_json::from_value(cluster).unwrap(), &survey, "c").ok()
+        };
+        let (a, b) = (("a", None), ("b", None));
+        assert_eq!(check(true, &[a, b, ("c", Some("/backups"))]), None);
+        assert!(check(true, &[a, b]).flatten().unwrap().contains("no remaining node has"));
+        assert!(check(true, &[a]).flatten().unwrap().contains("node that answers has"));
+        assert_eq!(check(true, &[a, ("b", Some("/backups"))]), Some(None));
+        assert_eq!(check(false, &[a, b]), Some(None));
     }
 
     #[test]

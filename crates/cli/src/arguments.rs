@@ -274,7 +274,7 @@ pub(crate) struct HealthArguments {
     #[arg(long)]
     pub(crate) caught_up: bool,
     /// Wait until the cluster is healthy and every node has caught up, so that the next node may be stopped. Needs the permission `cluster`.
-    /// There is no limit without --timeout
+    /// Without --timeout, the wait has no limit
     #[arg(long, conflicts_with = "local")]
     pub(crate) wait: bool,
     /// Let --wait succeed although keys have fewer than three copies, as with one or two nodes. Stopping a node then interrupts the service

@@ -89,7 +89,7 @@ Examples:
 const RETIRE_HELP: &str = "\
 Checks that the other nodes keep the tolerance of a zone's loss and have space for the data, drains
 the node, waits until you have stopped it, and removes it. A node that is down is removed at once.
-If the command is interrupted, run it again. There is no time limit without --timeout.
+If the command is interrupted, run it again. Without --timeout, the wait has no limit.
 
 Examples:
   ringfort cluster retire b --dry-run

@@ -25,7 +25,8 @@ pub(crate) struct Connection {
     /// How the result is printed
     #[arg(short, long, value_enum, default_value_t)]
     pub(crate) output: Format,
-    /// Time limit of the whole request, at most 60s [default: 5s]
+    /// Time limit of a request, at most 60s [default: 5s]. If the command waits for the cluster, it limits
+    /// the whole wait instead, and may be longer
     #[arg(long, value_name = "TIME", value_parser = ringfort_types::parse_duration)]
     timeout: Option<Duration>,
     #[command(flatten)]

@@ -348,7 +348,9 @@ impl Socket {
     /// Counts bytes whatever the budget's limit is.
     fn count(&mut self, bytes: usize) {
         let bytes = if bytes < COUNTED_BYTES_MIN { 0 } else { bytes };
-        if bytes < self.reserved_bytes {
+        // A command shrinks a little whenever its input is parsed. If it is still beyond the limit, no further one may join it.
+        if bytes < self.reserved_bytes && bytes <= self.budget.limit().max(self.reserved_bytes / 2)
+        {
             self.overdrawing = None;
         }
         if bytes != self.reserved_bytes {
@@ -461,6 +463,19 @@ mod tests {
             let seconds = closed.map(|time| time.as_secs());
             assert!(matches!(seconds, Some(9..=12)), "{pause_ms} ms: {closed:?}");
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_one_command_exceeds_the_budget() {
+        let (budget, overdraft, large) = (Budget::new(1 << 20), Overdraft::default(), 8 << 20);
+        let [(_, mut first, _), (_, mut second, _)] =
+            [(); 2].map(|()| connect(&budget, &overdraft));
+        first.admit(large, true).await.unwrap();
+        first.count(large - 1000);
+        assert!(timeout(SHORT_STALL_TIME, second.admit(large, true)).await.is_err());
+        first.count(COUNTED_BYTES_MIN);
+        second.count(COUNTED_BYTES_MIN);
+        second.admit(large, true).await.unwrap();
     }
 
     #[tokio::test(start_paused = true)]

@@ -49,13 +49,15 @@ pub(in crate::worker::redis) fn poll(turn: &mut Turn<'_>) -> bool {
             return has_released;
         }
         // Deleted keys stay in memory until the store is flushed. On a full disk, they have to be deleted all the same.
-        let awaits_flush = engine.awaits_flush(group)
-            && turn.disk.fits(engine, group)
-            && !turn.disk.is_exhausted();
+        let awaits_flush = engine.awaits_flush(group) && turn.disk.fits(engine, group);
+        // They also enter the history, which is trimmed while the node lacks room for as much again.
+        let awaits_trim = turn.disk.memory.holds_data()
+            && open.replica.state().history_bytes() > turn.disk.memory.own().max(FLUSH_BYTES);
+        let waits = (awaits_flush || awaits_trim) && !turn.disk.is_exhausted();
         if open.replica.state().programs().values().any(|it| it.unflushed.is_some()) {
             turn.disk.memory.note_need(FLUSH_BYTES);
         }
-        let flush_keys = (!awaits_flush).then_some(flush_keys);
+        let flush_keys = (!waits).then_some(flush_keys);
         let proposed =
             propose(long, now, (group, &mut open.replica, engine), (inherits, flush_keys));
         proposed.map_err(|error| turn.events.push(Event::Failed(error))).unwrap_or(false)

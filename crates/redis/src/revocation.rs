@@ -4,28 +4,39 @@
 //! sender then reaches all leaders, and repeats the program with the token, which the change removes.
 
 use ringfort_request::redis::{Ending, Revocation};
-use ringfort_types::ShardTime;
 
-use crate::db::{Db, Entry};
+use crate::db::Db;
 use crate::error::Result;
 
 /// The internal name of the token.
-pub(crate) const TOKEN: &[u8] = b"r";
+const TOKEN: &[u8] = b"r";
 /// The token of a sender that has failed expires after this time. A sender whose token is gone begins again.
 const TOKEN_TTL_MS: u64 = 600_000;
+
+/// The present token, and the milliseconds until it expires.
+///
+/// The deadline is a part of the value, because a full node evicts keys that have a deadline. A lookup could then miss the token while the
+/// change is on its way through the log.
+pub(crate) fn token(db: &mut Db<'_>) -> Result<Option<(u64, u64)>> {
+    let stored = db.get_internal(TOKEN)?.unwrap_or_default();
+    let (&[token, due], []) = stored.as_chunks() else { return Ok(None) };
+    let left_ms = u64::from_le_bytes(due).saturating_sub(db.time().0);
+    // A restore can bring a deadline of another shard's clock.
+    Ok((1..=2 * TOKEN_TTL_MS).contains(&left_ms).then_some((u64::from_le_bytes(token), left_ms)))
+}
 
 /// Ends a program that has replaced a library. Without a complete revocation, the program is undone, and gets this ending instead.
 #[cold]
 pub(crate) fn demand(db: &mut Db<'_>) -> Result<Option<Box<Ending>>> {
-    let stored = db.get_internal(TOKEN)?;
-    let stored = stored.and_then(|it| Some(u64::from_le_bytes(*it.as_array()?)));
+    // An older token could expire before the change is applied.
+    let stored = token(db)?.filter(|(_, left_ms)| *left_ms > TOKEN_TTL_MS / 2).map(|it| it.0);
     if stored.is_some() && stored == db.library_note().map(|note| note.token) {
         return db.set_internal(TOKEN, None).map(|_| None);
     }
     db.buffer.undo_program();
     let token = stored.unwrap_or_else(|| db.leader.next_id().max(1));
-    let due = Some(ShardTime(db.time().0.saturating_add(TOKEN_TTL_MS)));
-    db.put_internal(TOKEN, Entry { stored: token.to_le_bytes().to_vec().into(), due })?;
+    let due = db.time().0.saturating_add(TOKEN_TTL_MS);
+    db.set_internal(TOKEN, Some([token, due].map(u64::to_le_bytes).concat().into()))?;
     let databases = db.leader.libraries.database_of_each_shard();
     Ok(Some(Ending::NeedsRevocation(Revocation { token, databases }).into()))
 }

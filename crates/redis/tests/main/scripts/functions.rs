@@ -111,6 +111,7 @@ fn a_lookup_serves_later_calls_neither_during_a_revocation_nor_after_ten_seconds
     server.connection.input().extend_from_slice(b"FUNCTION DELETE a\r\n");
     let deletion = next_request(server, &mut Sessions::new(3));
     assert!(matches!(server.execute(&deletion).ending, Some(Ending::NeedsRevocation(_))));
+    assert!(server.store.keys.values().all(|it| it.due.is_none()), "the token could be evicted");
     server.connection = Server::connect();
     assert_eq!([20; 3].map(|seconds| requests(server, seconds)), [2, 2, 2]);
     server.store.time = ShardTime(3_600_000);

@@ -10,13 +10,12 @@ use ringfort_proto::peer;
 use ringfort_request::quota::Quotas;
 use ringfort_types::request::ReadsBy;
 use ringfort_types::{
-    BootId, ClusterId, Epoch, FeatureLevel, Incarnation, NODE_NUMBER_MAX, NodeId, NodeNumber,
-    ReplicaId, Version,
+    BootId, ClusterId, Epoch, FeatureLevel, Incarnation, NodeId, NodeNumber, ReplicaId, Version,
 };
 
 use super::catalog::{
     AccountsRecord, CatalogDelta, GroupRecord, NodeRecord, NodeState, PendingLearner, RawRecord,
-    Record, RecordKey, RecordValue, RecoveryRecord, ReplicaRecord,
+    Record, RecordKey, RecordValue, RecoveryRecord, ReplicaRecord, node_number,
 };
 use super::formation::{
     Admission, FormationRequest, FormationResponse, Grant, Introduction, Refusal, RefusalCode,
@@ -284,8 +283,7 @@ impl TryFrom<pb::FormationMessage> for FormationMessage {
             What::Join(join) => request(from, RequestKind::Join(join.try_into()?)),
             What::AnswerHello(_) => response(from, ResponseKind::Hello),
             What::AnswerJoined(pb::Joined { number, formation, catalog }) => {
-                let number = u16::try_from(number).ok().filter(|number| *number <= NODE_NUMBER_MAX);
-                let number = NodeNumber(number.ok_or(wrong("answer_joined.number"))?);
+                let number = node_number(number).ok_or(wrong("answer_joined.number"))?;
                 let formation = formation.ok_or(wrong("answer_joined.formation"))?.try_into()?;
                 response(from, ResponseKind::Joined(Admission { number, formation, catalog }))
             }

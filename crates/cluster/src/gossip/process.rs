@@ -2,7 +2,9 @@
 
 use foca::{Identity, Member, State};
 use ringfort_proto::peer::{self, probed_member};
-use ringfort_types::{BootId, NODE_NUMBER_MAX, NodeNumber};
+use ringfort_types::{BootId, NodeNumber};
+
+use crate::control::node_number;
 
 /// A process of a node. Of two processes of one node, the greater one replaces the other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -62,10 +64,6 @@ impl Identity for Process {
     fn win_addr_conflict(&self, other: &Self) -> bool {
         self > other
     }
-}
-
-pub(super) fn node_number(number: u32) -> Option<NodeNumber> {
-    u16::try_from(number).ok().filter(|number| *number <= NODE_NUMBER_MAX).map(NodeNumber)
 }
 
 pub(super) fn encode_member(member: &Member<Process>) -> peer::ProbedMember {

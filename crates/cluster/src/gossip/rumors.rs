@@ -10,7 +10,8 @@ use ringfort_proto::peer;
 use ringfort_types::NodeNumber;
 
 use super::codec::CodecError;
-use super::process::{Process, node_number};
+use super::process::Process;
+use crate::control::node_number;
 
 /// Orders the statuses of one node.
 pub(super) type StatusVersion = (Process, u64);

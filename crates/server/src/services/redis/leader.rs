@@ -104,9 +104,18 @@ impl<S: Shards, B: Serving> Leaders<S, B> {
         &self,
         request: Arc<RedisRequest>,
     ) -> Result<RedisAnswer, Refusal> {
+        self.execute_own_within(request, REQUEST_TIME).await
+    }
+
+    /// The same, but the attempt ends after `time` at the latest.
+    pub(super) async fn execute_own_within(
+        &self,
+        request: Arc<RedisRequest>,
+        time: Duration,
+    ) -> Result<RedisAnswer, Refusal> {
         let shard = self.shards[request.database as usize];
         let (addressed, expected) = request.to_shard(shard);
-        let context = context(own_principal(), REQUEST_TIME);
+        let context = context(own_principal(), time.min(REQUEST_TIME));
         let (result, _) = self.shell.send(&context, addressed.into()).await;
         expected.answer(self.explained(shard, result))
     }

@@ -1,5 +1,7 @@
 //! Three nodes count their subscribers, connections and replicas like one server.
 
+use std::time::{Duration, Instant};
+
 use anyhow::Result;
 use ringfort_testkit::{Cluster, RedisClient, free_ports, wait_until};
 
@@ -112,5 +114,26 @@ fn wait_counts_a_replica_that_has_received_the_writes_after_joining() -> Result<
     expect(&mut client, &[("SET a 1", "+OK"), ("SELECT 1", "+OK"), ("SET b 1", "+OK")])?;
     expect(&mut client, &[("WAIT 1 10", ":0")])?;
     cluster.start_node(1)?;
+    wait_until("the replica", TIMEOUT, || Ok((client.call("WAIT 1 10")? == ":1").then_some(())))
+}
+
+#[test]
+fn wait_keeps_its_timeout_if_a_new_replica_is_silent() -> Result<()> {
+    let ports = free_ports(2)?;
+    let change = |node: usize, options| listening(options, ports[node]);
+    let mut cluster = Cluster::prepare_growing(2, 2, change)?;
+    cluster.start_node(0)?;
+    let [mut client, mut other] = connect([ports[0], ports[0]])?;
+    expect(&mut client, &[("SET a 1", "+OK")])?;
+    expect(&mut other, &[("SET b 1", "+OK")])?;
+    cluster.start_node(1)?;
+    wait_until("the replica", TIMEOUT, || Ok((other.call("WAIT 1 10")? == ":1").then_some(())))?;
+    cluster.node_mut(1).pause()?;
+    let began = Instant::now();
+    assert_eq!(client.call("WAIT 1 1000")?, ":0");
+    let elapsed = began.elapsed();
+    // Other requests may take five seconds.
+    assert!(elapsed < Duration::from_secs(4), "{elapsed:?}");
+    cluster.node_mut(1).resume()?;
     wait_until("the replica", TIMEOUT, || Ok((client.call("WAIT 1 10")? == ":1").then_some(())))
 }

@@ -170,19 +170,26 @@ fn check_backups(
         |node: &str| Some(setting(report_of(survey, node)?, "backup.target").is_some());
     let is_scheduled = cluster.backups.as_ref().is_some_and(|record| record.active().is_some());
     let others = cluster.nodes.iter().filter(|it| it.id != id && it.state != NodeState::Left);
-    let targets = Vec::from_iter(others.map(|it| has_target(&it.id)));
-    if !is_scheduled || targets.contains(&Some(true)) {
+    if !is_scheduled || others.clone().any(|it| has_target(&it.id) == Some(true)) {
         return Ok(None);
     }
-    let all_answer = !targets.contains(&None);
+    let silent = others.filter(|it| has_target(&it.id).is_none());
+    let silent = Vec::from_iter(silent.map(|it| it.id.clone()));
+    let all_answer = silent.is_empty();
     if all_answer && has_target(id) == Some(true) {
         return Err(Failure::not_done(format_args!(
             "only node {id} has backup.target, so the scheduled backups would stop: give another node the [backup] settings of node {id} and restart that node, or run `ringfort backup schedule --off`; nothing was changed"
         )));
     }
-    let nodes = if all_answer { "no remaining node" } else { "no remaining node that answers" };
+    let finding = match all_answer {
+        true => "no remaining node has backup.target, so no scheduled backup will be made".into(),
+        false => format!(
+            "the scheduled backups may stop, because no remaining node that answers has backup.target, and the settings of {} are unknown",
+            output::list(&silent)
+        ),
+    };
     Ok(Some(format!(
-        "warning: {nodes} has backup.target, so no scheduled backup is made: give a node the [backup] settings and restart that node"
+        "warning: {finding}. To keep the backups going, give a node the [backup] settings and restart that node"
     )))
 }
 
@@ -312,7 +319,9 @@ mod tests {
         let (a, b) = (("a", None), ("b", None));
         assert_eq!(check(true, &[a, b, ("c", Some("/backups"))]), None);
         assert!(check(true, &[a, b]).flatten().unwrap().contains("no remaining node has"));
-        assert!(check(true, &[a]).flatten().unwrap().contains("node that answers has"));
+        let unknown = check(true, &[a]).flatten().unwrap();
+        assert!(unknown.contains("may stop") && unknown.contains("of b are unknown"), "{unknown}");
+        assert!(!unknown.contains("no scheduled backup"), "{unknown}");
         assert_eq!(check(true, &[a, ("b", Some("/backups"))]), Some(None));
         assert_eq!(check(false, &[a, b]), Some(None));
     }

@@ -1,5 +1,6 @@
 //! Starts and stops a node.
 
+use std::path::Path;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex, RwLock};
 use std::thread::JoinHandle;
@@ -16,13 +17,13 @@ use tokio::sync::{mpsc, watch};
 use crate::metrics::LogFigures;
 use crate::options::{EngineKind, ServerOptions};
 use crate::phase::Phase;
-use crate::services::accounts::AccountsCopy;
+use crate::services::accounts::{AccountsCopy, files};
 use crate::services::redis::state::RedisState;
 use crate::shell::cluster::formation::Init;
 use crate::shell::cluster::formation_status::FormationStatus;
-use crate::shell::directory::data_dir::DataDir;
+use crate::shell::directory::data_dir::{DataDir, FOUNDER_MARKER};
 use crate::shell::directory::identity;
-use crate::shell::start::bootstrap::bootstrap;
+use crate::shell::start::bootstrap::{Membership, bootstrap};
 use crate::shell::start::listeners::Listeners;
 use crate::shell::start::reopen::{Reopened, reopen_node, report};
 use crate::shell::start::start_error::{StartError, system};
@@ -149,9 +150,9 @@ impl Server {
         };
         let log_thread = log_thread.start().map_err(no_thread)?;
         write_creations(created, &to_log, &creation_durable)?;
-        let pause = membership.pause_before_serving();
+        let pause = note_pause(&membership, &options.node.data_dir)?;
         note_created_groups(&mut disk, &mut membership.identity)?;
-        await_serving(&phase, &workers_done, workers.len(), pause, &listeners)?;
+        await_serving(&phase, &workers_done, workers.len(), pause, options, &listeners)?;
         Ok(Self {
             startup_responder,
             phase,
@@ -244,6 +245,20 @@ fn write_creations(
     Ok(())
 }
 
+/// Returns the pause before serving, and marks it in the data directory, so that the next start repeats a pause that was interrupted.
+/// The mark has to be durable before the groups are recorded as created, because the node no longer counts as new from then on.
+fn note_pause(membership: &Membership, data_dir: &Path) -> Result<Option<Duration>, StartError> {
+    let failed = system("the data directory");
+    let is_marked = data_dir.join(FOUNDER_MARKER).try_exists().map_err(&failed)?;
+    let pause = membership.pause_before_serving(is_marked);
+    match (pause, is_marked) {
+        (Some(_), _) => files::write(data_dir, FOUNDER_MARKER, "").map_err(failed)?,
+        (None, true) => files::remove(data_dir, FOUNDER_MARKER).map_err(failed)?,
+        (None, false) => {}
+    }
+    Ok(pause)
+}
+
 /// Records that all groups were created: from now on, a group that the log does not contain is lost, not new.
 fn note_created_groups(
     disk: &mut FileDisk,
@@ -277,6 +292,7 @@ fn await_serving(
     done: &Receiver<()>,
     workers: usize,
     pause: Option<Duration>,
+    options: &ServerOptions,
     listeners: &Listeners,
 ) -> Result<(), StartError> {
     phase.send_replace(Phase::Electing);
@@ -286,6 +302,8 @@ fn await_serving(
             "this node has created a new cluster, and serves after {pause:?} unless an earlier cluster calls it"
         );
         std::thread::sleep(pause);
+        files::remove(&options.node.data_dir, FOUNDER_MARKER)
+            .map_err(system("the data directory"))?;
     }
     phase.send_replace(Phase::Serving);
     log_addresses(listeners);

@@ -16,6 +16,9 @@ pub const AUTH_MARKER: &str = "auth.on";
 /// The file in the data directory that exists while the cluster is not the primary of its pair. A recovery without any shard looks for it.
 pub(crate) const MIRROR_MARKER: &str = "mirror.on";
 
+/// The file in the data directory that exists until a node that has founded a cluster alone has completed its pause before serving.
+pub(crate) const FOUNDER_MARKER: &str = "founder.new";
+
 const LOCK: &str = "LOCK";
 
 /// The content of the lock file. Its fixed length covers the line of any earlier process.

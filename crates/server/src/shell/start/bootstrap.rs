@@ -51,8 +51,9 @@ impl Membership {
 
     /// How long a node that has just founded a cluster alone waits before it serves. The node may have lost its disk, and must not
     /// acknowledge writes before its former members have called. They dial every two seconds. Other machines cannot dial a loopback address.
-    pub(crate) fn pause_before_serving(&self) -> Option<Duration> {
-        let is_new = self.identity.created_groups != CreatedGroups::All;
+    /// `is_marked`: an earlier start has ended during this pause.
+    pub(crate) fn pause_before_serving(&self, is_marked: bool) -> Option<Duration> {
+        let is_new = is_marked || self.identity.created_groups != CreatedGroups::All;
         let is_alone = self.identity.formation.joined.is_none() && self.record.founders.len() == 1;
         let is_local =
             self.formation.me.peer.parse().is_ok_and(|it: SocketAddr| it.ip().is_loopback());

@@ -167,6 +167,26 @@ fn a_first_node_that_lost_its_disk_stops_before_it_serves_if_other_machines_can_
 }
 
 #[test]
+fn a_lone_founder_repeats_its_pause_until_it_has_completed_the_pause() -> Result<()> {
+    let mut server = ServerOptions::new().prepare()?;
+    let name = format!("localhost:{}", server.peer_port());
+    server.set_options(|options| options.set("listen.advertise_peer", &name));
+    let pauses = |server: &Server| server.log_text().matches("and serves after").count();
+    server.spawn()?;
+    wait_until("the pause", TIMEOUT, || Ok((pauses(&server) == 1).then_some(())))?;
+    server.kill()?;
+    // On a busy machine, the pause may have ended before the kill.
+    let is_interrupted = !server.log_text().contains("serving clients");
+    for _ in 0..2 {
+        server.spawn()?;
+        server.await_ready()?;
+        server.kill()?;
+        ensure!(pauses(&server) == 1 + usize::from(is_interrupted), "{}", server.log_text());
+    }
+    Ok(())
+}
+
+#[test]
 fn a_first_node_without_an_id_that_lost_its_disk_stops_and_is_told_whom_to_replace() -> Result<()> {
     let mut cluster = Cluster::prepare_growing(3, 3, |node, options| match node {
         0 => options.for_failover().unset("node.id"),

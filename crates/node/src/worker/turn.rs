@@ -6,10 +6,11 @@ use ringfort_engine::{Job, JobDone};
 use ringfort_log::{SourceId, Submission, SubmissionId};
 use ringfort_replica::command::CommandIdentity;
 use ringfort_replica::{ChunkRequest, Load, Output, ReadResult, Reply, Submitted, Ticket};
-use ringfort_request::{GetResult, Operation, Refusal, RequestResult, Response, Stages};
+use ringfort_request::{Context, GetResult, Operation, Refusal, RequestResult, Response, Stages};
 use ringfort_types::{GroupId, Key, Monotonic};
 
 use super::replicas::spilling;
+use super::requests::command::Command;
 use super::requests::table::Wanted;
 use super::requests::waiter::Waiter;
 use super::{Answers, Stores, Worker, WorkerError, answers, stores};
@@ -360,8 +361,8 @@ impl Worker {
 
     /// Serves a read whose replica has confirmed that it leads.
     pub(super) fn finish_read(&mut self, now: Monotonic, ticket: Ticket) {
-        let (group, key) = match self.requests.reads.remove(&ticket) {
-            Some((group, Wanted::Key(key))) => (group, key),
+        let (group, key, context) = match self.requests.reads.remove(&ticket) {
+            Some((group, Wanted::Key(key, context))) => (group, key, context),
             Some((group, Wanted::Together(operations))) => {
                 let result = self.stores().read_together(now, group, &operations);
                 return self.answers().respond(ticket, result);
@@ -378,7 +379,7 @@ impl Worker {
                     .respond(ticket, Ok(Response::Read(GetResult { found, staleness_ms: None })));
             }
             // The read follows the removal of the expired key, or the end of its lock, through the log.
-            Ok(ReadResult::Due) => self.get_through_log(now, group, ticket, key),
+            Ok(ReadResult::Due) => self.get_through_log(now, &context, group, ticket, key),
             Err(error) => {
                 let refusal = self.stores().close(group, &error);
                 self.answers().respond(ticket, Err(refusal));
@@ -386,10 +387,21 @@ impl Worker {
         }
     }
 
-    fn get_through_log(&mut self, now: Monotonic, group: GroupId, ticket: Ticket, key: Key) {
+    fn get_through_log(
+        &mut self,
+        now: Monotonic,
+        context: &Context,
+        group: GroupId,
+        ticket: Ticket,
+        key: Key,
+    ) {
         let operation = [Operation::Get { key }];
         let Some(until) = self.requests.pending.deadline(ticket) else { return };
         let (identity, operations) = (&CommandIdentity::None, &operation[..]);
+        // A transfer of leadership may have begun while the read awaited its confirmation.
+        let read =
+            Command { kind: Kind::Read, ..Command::write(context, group, identity, operations) };
+        self.keep_for_next_leader(ticket, &read);
         let command = Submitted { ticket, identity, atomic: false, operations, step: None, until };
         let enqueued =
             self.replicas.update(group, |open, engine| open.replica.submit(engine, now, command));

@@ -1,4 +1,4 @@
-//! Enqueues the [commands that have waited](super::large), or forwards them if their shard has a new leader. Writes that have waited in
+//! Enqueues the [commands that have waited](super::large), or forwards them if their shard has a new leader. Requests that have waited in
 //! their replica are forwarded too. This file owns no state.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -8,7 +8,7 @@ use ringfort_proto::RequestId;
 use ringfort_raft::ProposeError;
 use ringfort_replica::Ticket;
 use ringfort_replica::command::{CommandIdentity, POSITION_SINGLE, SessionWrite};
-use ringfort_request::{Batch, Cause, Code, Identity, Operation, Request, Write};
+use ringfort_request::{Batch, Cause, Code, Consistency, Get, Identity, Operation, Request, Write};
 use ringfort_types::{GroupId, Key, Monotonic};
 
 use super::command::Command;
@@ -65,17 +65,25 @@ impl Worker {
         }
     }
 
-    /// Keeps the request of a command that waits in its replica, if the command is a whole write of this node's client.
+    /// Keeps the request of a command that waits in its replica, if the command is a whole request of this node's client.
     #[cold]
-    pub(super) fn keep_for_next_leader(&mut self, ticket: Ticket, command: &Command<'_>) {
+    pub(in crate::worker) fn keep_for_next_leader(
+        &mut self,
+        ticket: Ticket,
+        command: &Command<'_>,
+    ) {
         let &Command { context, group, identity, atomic, operations, step, kind } = command;
-        let (Some(shard), None, Kind::Write) = (group.shard(), step, kind) else { return };
+        let (Some(shard), None) = (group.shard(), step) else { return };
         let Some(waiter) = self.requests.pending.waiter_mut(ticket) else { return };
         if !matches!(waiter, Waiter::Host(_) | Waiter::Returned { .. }) {
             return;
         }
         let identity = identity_of(identity.clone());
         let request = match operations {
+            [Operation::Get { key }] if kind == Kind::Read => {
+                let consistency = Consistency::Linearizable;
+                Request::Get(Get { key: key.clone(), consistency, max_staleness: None })
+            }
             [operation] if !atomic => {
                 Request::of_write(shard, Write { operation: operation.clone(), identity })
             }

@@ -195,7 +195,8 @@ impl Worker {
         let accepts = !open.replica.leads() && !self.config.guards.has(NodeGuard::OnlyLeadersServe);
         let group = GroupId::of_shard(shard);
         if !self.term_checks.can_read_now(now, group, &open.replica) && !accepts {
-            return self.get_later(now, shard, context, Wanted::Key(key.clone()), waiter);
+            let wanted = Wanted::Key(key.clone(), context.clone());
+            return self.get_later(now, shard, context, wanted, waiter);
         }
         match open.replica.get(self.replicas.engine.as_ref(), now, key) {
             Ok(ReadResult::Found(found)) => {

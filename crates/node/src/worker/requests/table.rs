@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use ringfort_replica::Ticket;
-use ringfort_request::{Operation, RequestResult, Stages};
+use ringfort_request::{Context, Operation, RequestResult, Stages};
 use ringfort_types::{GroupId, Key};
 
 use super::gatherings::Gatherings;
@@ -13,7 +13,8 @@ use crate::pending::Pending;
 
 /// What a linearizable read asks for.
 pub(in crate::worker) enum Wanted {
-    Key(Key),
+    /// One key. The context is needed if the read has to go to the next leader.
+    Key(Key, Context),
     /// The gets and checks of a transaction.
     Together(Vec<Operation>),
 }

@@ -21,7 +21,7 @@ pub(crate) enum Waiter {
     Round(u64),
     /// A request that was first tried on other nodes and is now served here. Its earlier attempts may have been executed.
     Returned { waiter: Box<Waiter>, attempts: RetryState, search: Search },
-    /// A client of this node whose write is deferred or waits for a lock.
+    /// A client of this node whose write or get is deferred or waits for a lock.
     Held(Box<Held>),
     /// One operation of a batch, at its position, or one part of a listing.
     Part { gathering: u64, position: usize },
@@ -34,7 +34,7 @@ impl Waiter {
     pub(crate) const DISCARD: Self = Self::Operations { gathering: 0, parts: Vec::new() };
 }
 
-/// A write that its replica has not queued at once. The request is kept, because the next leader may have to execute it.
+/// A write or a get that its replica may return unproposed. The request is kept, because the next leader may have to execute it.
 #[derive(Debug)]
 pub(crate) struct Held {
     pub(in crate::worker) waiter: Waiter,

@@ -129,6 +129,39 @@ fn a_deferred_write_goes_to_the_next_leader() {
     assert_eq!(trio.leader(SHARDS[0]), Some(successor));
 }
 
+/// A get of an expired key goes through the log, like a get of a locked key. With a lease it does so at once, and otherwise after its
+/// confirmation. The second put, which is not applied, makes the get wait in the replica.
+#[test]
+fn a_get_that_waits_for_the_log_goes_to_the_next_leader() {
+    for mut trio in [Trio::new(35), quiesced(35, FeatureLevel::NEWEST).0] {
+        send_placements(&mut trio);
+        let leader = trio.elect(SHARDS[0]);
+        let put = |trio: &mut Trio, id: u64, ttl_ms: u64| {
+            let (ttl, condition) = (Some(Duration::from_millis(ttl_ms)), Condition::Always);
+            let operation = Operation::Put { key: key(), value: "v".into(), ttl, condition };
+            let (now, write) = (trio.now, Write { operation, identity: Identity::None });
+            trio.node(leader).worker().write(now, &context(now), &write, id).unwrap();
+        };
+        put(&mut trio, ID + 1, 60);
+        trio.until("the put is applied", |trio| trio.answers.contains_key(&(ID + 1)));
+        trio.cut_off.insert((leader + 2) % 3);
+        trio.node(leader).disk().stall(Lane::Log, true);
+        put(&mut trio, ID + 2, 1);
+        trio.run(Duration::from_millis(100));
+        let get = Get { key: key(), consistency: Consistency::Linearizable, max_staleness: None };
+        let now = trio.now;
+        assert_eq!(trio.node(leader).worker().get(now, &context(now), &get, ID), None);
+        let successor = hand_over_without_third_node(&mut trio, leader);
+        trio.run(Duration::from_millis(20));
+        trio.cut_off.clear();
+        trio.node(leader).disk().stall(Lane::Log, false);
+        trio.until("the get is answered", |trio| trio.answers.contains_key(&ID));
+        let answer = trio.answers[&ID].clone().unwrap();
+        assert_eq!(answer.into_read().unwrap().found, None);
+        assert_eq!(trio.leader(SHARDS[0]), Some(successor));
+    }
+}
+
 /// A move to a new node can remove the leader, which steps down as soon as its removal is committed. A write that it has queued but not
 /// proposed must be refused in the way that makes clients repeat the write.
 #[test]

@@ -13,6 +13,8 @@ use crate::language::Language;
 
 /// The longest wait for a condition.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
+/// No first attempt times out earlier: a client waits for 2 s, and gives the node 100 ms less.
+pub(crate) const ATTEMPT_TIME_MIN: Duration = Duration::from_millis(1900);
 
 pub(crate) struct Scene<'a> {
     pub(crate) language: Language,

@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::sync::mpsc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
 use base64::Engine as _;
@@ -16,12 +16,10 @@ use serde_json::{Value, json};
 
 use super::watches::next;
 use crate::driver::Driver;
-use crate::scene::{Client, Scene, TIMEOUT, increment, verdict};
+use crate::scene::{ATTEMPT_TIME_MIN, Client, Scene, TIMEOUT, increment, verdict};
 
 const PASSWORD: &str = " p@ss:w/rd,ä+";
 const PASSWORD_IN_URL: &str = "%20p%40ss%3Aw%2Frd%2C%C3%A4+";
-/// No first attempt times out earlier: a client waits for 2 s, and gives the node 100 ms less.
-const ATTEMPT_TIME_MIN: Duration = Duration::from_millis(1900);
 
 pub(super) fn urls(scene: &Scene<'_>) -> Result<()> {
     let (port, closed) = (scene.ports[0], free_ports(1)?[0]);

@@ -1,9 +1,11 @@
 //! Batches, transactions, and the loops that repeat a function.
 
+use std::time::Instant;
+
 use anyhow::Result;
 use serde_json::{Value, json};
 
-use crate::scene::{Scene, column, increment, verdict};
+use crate::scene::{ATTEMPT_TIME_MIN, Scene, column, increment, verdict};
 
 pub(super) fn batches(scene: &Scene<'_>) -> Result<()> {
     let (client, a, b) = (scene.client()?, scene.key("{t}a"), scene.key("{t}b"));
@@ -26,10 +28,12 @@ pub(super) fn batches(scene: &Scene<'_>) -> Result<()> {
     );
     assert_eq!(client.value(&b)?, Value::Null);
     let apart = json!([increment(&a), increment(&scene.key("{u}"))]);
-    assert_eq!(
-        client.fails(json!({"do": "batch", "ops": apart, "atomic": true}))?,
-        "cross_shard not_applied"
-    );
+    let began = Instant::now();
+    let refusal = client.fails(json!({"do": "batch", "ops": apart, "atomic": true}))?;
+    // On a busy machine an attempt can time out, and the outcome is then rightly unknown.
+    if refusal != "cross_shard unknown" || began.elapsed() < ATTEMPT_TIME_MIN {
+        assert_eq!(refusal, "cross_shard not_applied");
+    }
     Ok(())
 }
 

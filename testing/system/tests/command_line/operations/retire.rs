@@ -1,6 +1,17 @@
 //! `ringfort cluster retire` of a node that runs.
 
+use ringfort_testkit::Process;
+
 use crate::command_line::backup::support::{Shell, cluster, until};
+
+/// Waits for something that a command causes. If the command ends instead, the failure shows its output.
+fn until_running(what: &str, command: &mut Process, mut holds: impl FnMut(&str) -> bool) {
+    until(what, || {
+        let (ended, log) = (command.poll().unwrap(), command.log_text());
+        assert!(ended.is_none(), "the command has ended with {ended:?} before {what}: {log}");
+        holds(&log)
+    });
+}
 
 #[test]
 fn an_interrupted_retirement_continues_even_through_the_retired_node() {
@@ -15,12 +26,12 @@ fn an_interrupted_retirement_continues_even_through_the_retired_node() {
     assert_ne!(state(), "draining");
 
     let mut first = own.spawn("cluster retire n1 --yes");
-    until("the drain", || state() == "draining");
+    until_running("the drain", &mut first, |_| state() == "draining");
     first.kill().unwrap();
     let mut second = own.spawn("cluster retire n1 --yes");
-    until("the request to stop", || {
+    until_running("the request to stop", &mut second, |log| {
         other.ok("kv put busy v");
-        second.log_text().contains("stop the node")
+        log.contains("stop the node")
     });
     other.ok("cluster drain n1 --cancel");
     until("the cancellation", || {
@@ -30,12 +41,15 @@ fn an_interrupted_retirement_continues_even_through_the_retired_node() {
         assert!(!(is_active && is_done), "{cluster}");
         is_active
     });
-    until("the end of that request", || second.log_text().contains("no longer drained"));
+    until_running("the end of that request", &mut second, |log| log.contains("no longer drained"));
     other.ok("cluster drain n1 --wait --timeout 90s");
     nodes.kill(1).unwrap();
-    let ended = second.wait(std::time::Duration::from_secs(90)).unwrap();
+    let ended = second.wait(std::time::Duration::from_secs(90));
     let log = second.log_text();
-    assert!(ended.success() && log.contains("from cluster.seeds of n0, n2, n3,"), "{log}");
+    assert!(
+        ended.is_ok_and(|it| it.success()) && log.contains("from cluster.seeds of n0, n2, n3,"),
+        "{log}"
+    );
     assert!(other.ok("cluster retire n1").text().contains("Node n1 is retired"));
     other.ok("health --wait --timeout 90s");
     assert_eq!(other.ok("kv get k").text(), "v");

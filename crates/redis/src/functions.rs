@@ -94,6 +94,8 @@ pub struct LeaderLibraries {
     pub shards: u32,
     /// The part of the epoch that all shards of the worker share. It is chosen when a request first needs it.
     base: Option<u64>,
+    /// The token of the last change that this leader has run. While that token is stored, the change may still be in the log.
+    pub(crate) used_token: Option<u64>,
     pub(crate) texts: Texts,
 }
 

@@ -13,24 +13,33 @@ const TOKEN: &[u8] = b"r";
 /// The token of a sender that has failed expires after this time. A sender whose token is gone begins again.
 const TOKEN_TTL_MS: u64 = 600_000;
 
-/// The present token, and the milliseconds until it expires.
+/// Whether a lookup may serve only its own calls.
+#[cfg_attr(not(feature = "lua"), expect(dead_code, reason = "only functions are looked up"))]
+pub(crate) fn is_under_way(db: &mut Db<'_>) -> Result<bool> {
+    // If the leader is paused, the clock can pass the deadline while the change that removes the token is in the log.
+    let used = db.leader.libraries.used_token;
+    Ok(token(db)?.is_some_and(|(token, left_ms)| left_ms > 0 || used == Some(token)))
+}
+
+/// The stored token, and the milliseconds until it expires. 0: it has expired.
 ///
 /// The deadline is a part of the value, because a full node evicts keys that have a deadline. A lookup could then miss the token while the
 /// change is on its way through the log.
-pub(crate) fn token(db: &mut Db<'_>) -> Result<Option<(u64, u64)>> {
+fn token(db: &mut Db<'_>) -> Result<Option<(u64, u64)>> {
     let stored = db.get_internal(TOKEN)?.unwrap_or_default();
     let (&[token, due], []) = stored.as_chunks() else { return Ok(None) };
     let left_ms = u64::from_le_bytes(due).saturating_sub(db.time().0);
     // A restore can bring a deadline of another shard's clock.
-    Ok((1..=2 * TOKEN_TTL_MS).contains(&left_ms).then_some((u64::from_le_bytes(token), left_ms)))
+    Ok((left_ms <= 2 * TOKEN_TTL_MS).then_some((u64::from_le_bytes(token), left_ms)))
 }
 
 /// Ends a program that has replaced a library. Without a complete revocation, the program is undone, and gets this ending instead.
 #[cold]
 pub(crate) fn demand(db: &mut Db<'_>) -> Result<Option<Box<Ending>>> {
-    // An older token could expire before the change is applied.
+    // By the clock of another leader, an older token may have expired already.
     let stored = token(db)?.filter(|(_, left_ms)| *left_ms > TOKEN_TTL_MS / 2).map(|it| it.0);
     if stored.is_some() && stored == db.library_note().map(|note| note.token) {
+        db.leader.libraries.used_token = stored;
         return db.set_internal(TOKEN, None).map(|_| None);
     }
     db.buffer.undo_program();

@@ -104,7 +104,7 @@ impl Libraries {
 pub(super) fn look_up(db: &mut Db<'_>, known: &[u8], names: &[Bytes]) -> Result<Reply> {
     let stored = db.get_internal(INDEX)?.unwrap_or_default();
     let stamp = stored.slice(..stored.len().min(size_of::<Digest>()));
-    let is_revoking = revocation::token(db)?.is_some();
+    let is_revoking = revocation::is_under_way(db)?;
     let mut found = FoundLibraries { stamp, libraries: Vec::new(), is_revoking };
     if found.stamp != known {
         let names = BTreeSet::from_iter(names.iter().map(|name| &name[..]));

@@ -4,6 +4,7 @@ use std::fmt::Write;
 use std::time::Duration;
 
 use ringfort_redis::connection::{Action, Sessions};
+use ringfort_redis::functions::after_revocation;
 use ringfort_redis::testing::{Server, encode_command};
 use ringfort_redis::{Admission, Leader, Moment, Round};
 use ringfort_request::redis::{Ending, Grants, RedisRequest, keys};
@@ -52,6 +53,18 @@ fn through(
         server.connection.handle_answer(now, sessions, Ok(answer));
     }
     (String::from_utf8(std::mem::take(server.connection.output())).unwrap(), sizes)
+}
+
+/// Sends `FUNCTION DELETE a`, as after the revocation with this token. Returns the token of the revocation that the leader demands.
+fn delete(server: &mut Server, token: Option<u64>) -> Option<u64> {
+    server.connection.input().extend_from_slice(b"FUNCTION DELETE a\r\n");
+    let mut request = next_request(server, &mut Sessions::new(3));
+    request.library_note = token.map(after_revocation);
+    server.connection = Server::connect();
+    match server.execute(&request).ending {
+        Some(Ending::NeedsRevocation(revocation)) => Some(revocation.token),
+        _ => None,
+    }
 }
 
 #[test]
@@ -116,6 +129,44 @@ fn a_lookup_serves_later_calls_neither_during_a_revocation_nor_after_ten_seconds
     assert_eq!([20; 3].map(|seconds| requests(server, seconds)), [2, 2, 2]);
     server.store.time = ShardTime(3_600_000);
     assert_eq!([20; 2].map(|seconds| requests(server, seconds)), [2, 1]);
+}
+
+#[test]
+fn a_change_needs_a_token_with_more_than_half_of_its_time_left() {
+    for (age_ms, is_accepted) in [(299_999, true), (300_000, false), (600_000, false)] {
+        let server = &mut Server::new(1);
+        load(server, &library("a", "return 1"));
+        let token = delete(server, None);
+        assert!(token.is_some());
+        server.store.time.0 += age_ms;
+        let next = delete(server, token);
+        assert_eq!(next.is_none(), is_accepted, "{age_ms}");
+        if !is_accepted {
+            assert_ne!(next, token, "the old revocation would count again");
+            assert_eq!(server.run("FCALL a 0"), ":1\r\n");
+            assert_eq!(delete(server, next), None);
+        }
+        assert_eq!(server.run("FCALL a 0"), "-ERR Function not found\r\n");
+    }
+}
+
+#[test]
+fn a_token_does_not_expire_while_its_change_is_in_the_log() {
+    let (server, other) = (&mut Server::new(1), &mut Sessions::new(2));
+    let function = "{function_name='a', flags={'no-writes'}, callback=function() return 1 end}";
+    load(server, &format!("#!lua name=a\nredis.register_function{function}"));
+    let token = delete(server, None);
+    let applied = server.store.clone();
+    assert_eq!(delete(server, token), None);
+
+    // The leader is paused for an hour before it applies the change.
+    server.store = applied;
+    server.store.time.0 += 3_600_000;
+    for _ in 0..3 {
+        let (reply, sizes) = through(server, (other, Monotonic(0)), "FCALL_RO a 0\r\n");
+        assert_eq!(reply, ":1\r\n");
+        assert!(sizes.len() >= 2, "the call has relied on an earlier lookup");
+    }
 }
 
 #[test]

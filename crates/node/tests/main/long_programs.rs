@@ -1,16 +1,21 @@
-//! Long Redis programs that meet a limit while they stage their effects.
+//! Long Redis programs that meet a limit while they stage or apply their effects.
+
+use std::time::Duration;
 
 use bytes::Bytes;
 use ringfort_cluster::control::CreatedGroups;
 use ringfort_log::Headroom;
-use ringfort_node::RoundStats;
+use ringfort_node::{Memory, RoundStats};
 use ringfort_request::redis::{Programs, RedisRequest, keys};
-use ringfort_request::{Request, Response, ShardAnswer};
+use ringfort_request::{
+    Condition, HistoryRead, Identity, Operation, Request, Response, Selector, ShardAnswer,
+    ShardRequest, Write,
+};
 use ringfort_sim_disk::SimDisk;
 use ringfort_sim_node::{SimNode, numbered};
-use ringfort_types::Monotonic;
+use ringfort_types::{Key, Monotonic};
 
-use crate::support::{SHARDS, context, options};
+use crate::support::{Requests, SHARDS, context, options};
 
 fn step_until(node: &mut SimNode, holds: impl Fn(RoundStats) -> bool) {
     for _ in 0..100 {
@@ -118,4 +123,66 @@ fn small_changes_of_many_pages_are_staged_as_patches() {
     assert!(reply == ":0\r\n" && long_runs == 2 && patches >= 10, "{long_runs} {patches}");
     let expected = format!("*2\r\n$50\r\n{:x>50}\r\n$50\r\n{:x>50}\r\n", "new", "old");
     assert_eq!(run(3, "HMGET h f50 f51".into()).0, expected);
+}
+
+/// Starts a node whose database 0 has 100 keys, and a history of 10 MB.
+fn recorded_database() -> SimNode {
+    let mut options = options(CreatedGroups::None);
+    options.limits.redis_programs.piece_bytes = 1000;
+    (options.log.segment_bytes, options.log.log_bytes_target) = (4 << 20, 64 << 20);
+    let mut node = SimNode::start(SimDisk::new(113), options, Monotonic(1)).unwrap();
+    node.settle().unwrap();
+    let selectors = vec![Selector { prefix: keys::key(0, b""), ..Selector::default() }];
+    let read = HistoryRead { selectors, ..HistoryRead::default() };
+    let (now, (follow, _)) = (node.now, read.to_shard(keys::shard_of(0, SHARDS)));
+    let request = Request::Follow(Box::new(follow));
+    assert_eq!(node.worker().request(now, &context(now), request, numbered(0)), None);
+    node.settle().unwrap();
+    for number in 1..=100 {
+        let operation = Operation::Put {
+            key: Key::new(format!("{{redis0}}/key-{number}")).unwrap(),
+            value: vec![7; 100_000].into(),
+            ttl: None,
+            condition: Condition::Always,
+        };
+        let write = Write { operation, identity: Identity::None };
+        node.worker().write(now, &context(now), &write, number).unwrap();
+        node.settle().unwrap();
+    }
+    assert!(node.look().history_bytes() >= 10_000_000);
+    node
+}
+
+#[test]
+fn a_flush_waits_for_a_trim_only_while_the_history_exceeds_the_free_memory() {
+    let stored = |node: &SimNode| node.look().shards().iter().map(|it| it.size.keys).sum::<u64>();
+    // Besides the reserve, 124 MiB are free in the first case, and 1 MiB in the second.
+    for (used, keys_before_trim) in [(100 << 20, 0), (223 << 20, 100)] {
+        let mut node = recorded_database();
+        let memory =
+            Memory { limit: 256 << 20, used, workers: 1, holds_data: true, is_shared: false };
+        node.worker().budgets().set_memory(memory.share());
+        let request = RedisRequest {
+            session: 1,
+            sequence: 1,
+            programs: Programs::of_commands([vec![Bytes::from("FLUSHDB")]]),
+            value_bytes_max: 1 << 20,
+            program_bytes_max: 1000,
+            may_be_long: true,
+            ..RedisRequest::default()
+        };
+        let (now, request) = (node.now, Request::Redis(keys::shard_of(0, SHARDS), request.into()));
+        assert_eq!(node.worker().request(now, &context(now), request, numbered(101)), None);
+
+        // Only a tick trims the history.
+        node.settle().unwrap();
+        assert!(node.look().stats().rounds.pieces > 0, "the flush has not been staged");
+        assert_eq!(stored(&node), keys_before_trim);
+        for _ in 0..50 {
+            node.pass(Duration::from_millis(100)).unwrap();
+            node.settle().unwrap();
+        }
+        assert_eq!(stored(&node), 0);
+        assert_eq!(node.look().history_bytes() <= 8 << 20, keys_before_trim > 0);
+    }
 }

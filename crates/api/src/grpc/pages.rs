@@ -1,5 +1,6 @@
 //! `List`, `Count` and `DeleteRange`: one page for each call.
 
+use bytes::Bytes;
 use ringfort_request::{List, Refusal};
 use ringfort_types::Key;
 use ringfort_types::limits::{LIST_LIMIT_DEFAULT, LIST_LIMIT_MAX};
@@ -87,6 +88,11 @@ pub(super) async fn delete_range<B: Keys>(call: &mut Call<'_, B>) -> Result<(), 
     let position = [request.session, request.sequence, request.lowest_open];
     let identity = fields::identity(&request.idempotency_key, position)?;
     let v1::DeleteRangeRequest { prefix, start, end, all, dry_run, after, .. } = request;
+    let checked = |name: &str, bound: Option<Bytes>| match bound {
+        Some(bound) if bound.is_empty() && !all => Err(range_delete::empty_bound(name)),
+        bound => Ok(bound.unwrap_or_default()),
+    };
+    let (prefix, start) = (checked("prefix", prefix)?, checked("start", start)?);
     let delete = Asked { prefix, start, end, all, dry_run, is_forwarded: false }.check(identity)?;
     let last = Some(after).filter(|after| !after.is_empty()).map(fields::key).transpose()?;
     let rest = range_delete::after(delete, last.as_ref())?;

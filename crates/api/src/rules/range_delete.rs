@@ -57,6 +57,15 @@ impl Asked {
     }
 }
 
+/// The refusal of a bound that a request names without a value.
+pub(crate) fn empty_bound(name: &str) -> Refusal {
+    let detail = format!(
+        "{name} is empty or null, which would widen the delete: leave {name} out if the range has no such bound, or set all to \
+         delete all keys"
+    );
+    Refusal::not_applied(Code::InvalidArgument, detail)
+}
+
 /// Refuses a range that has pages of a Redis database, but not all keys that may own those pages. The keys sort before the pages, so
 /// only the database in which the range begins can be divided in that way.
 fn check_pages(prefix: &[u8], start: &[u8], end: Option<&[u8]>) -> Result<(), Refusal> {

@@ -236,3 +236,28 @@ fn changes_of_the_cluster_reach_the_backend() {
         assert_eq!(summary(&unknown.unwrap_err()), "InvalidArgument invalid_argument -");
     });
 }
+
+#[test]
+fn an_empty_bound_does_not_widen_a_range_delete() {
+    run(async {
+        let house = House::new();
+        let stub = Stub::connect(&house).await;
+        stub.put(put("a", "1")).await.unwrap();
+        let delete = async |bounds: [Option<&'static str>; 3]| {
+            let [prefix, start, end] = bounds.map(|bound| bound.map(bytes::Bytes::from));
+            let request = v1::DeleteRangeRequest { prefix, start, end, ..Default::default() };
+            stub.call::<v1::DeleteRangeResponse>("KV/DeleteRange", request).await
+        };
+        for bounds in [
+            [Some(""), Some("a"), Some("b")],
+            [Some("a"), Some(""), None],
+            [None, Some(""), Some("b")],
+            [None, Some("a"), Some("")],
+            [None, None, None],
+        ] {
+            let status = delete(bounds).await.unwrap_err();
+            assert_eq!(status.code(), tonic::Code::InvalidArgument, "{bounds:?}");
+        }
+        assert_eq!(delete([None, None, Some("b")]).await.unwrap().deleted, 1);
+    });
+}

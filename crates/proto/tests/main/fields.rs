@@ -1,6 +1,7 @@
 //! Every field of every protobuf message that is stored or sent keeps its number and its type.
 //!
-//! A new field is appended to the fixture of its feature level. A line may change only when a message or a field gets another name.
+//! A new field is appended to the fixture of its feature level. A line may change only when a message or a field gets another name, or
+//! when a field becomes `optional`, which keeps the encoding of its values.
 
 use std::collections::BTreeSet;
 use std::path::Path;

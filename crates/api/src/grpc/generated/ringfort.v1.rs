@@ -536,11 +536,12 @@ pub struct CountResponse {
 /// The fields from `idempotency_key` on have the same meaning as in PutRequest. Each part needs an identity of its own.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DeleteRangeRequest {
-    #[prost(bytes = "bytes", tag = "1")]
-    pub prefix: ::prost::bytes::Bytes,
-    /// Inclusive.
-    #[prost(bytes = "bytes", tag = "2")]
-    pub start: ::prost::bytes::Bytes,
+    /// Not empty. Not set: keys with any prefix.
+    #[prost(bytes = "bytes", optional, tag = "1")]
+    pub prefix: ::core::option::Option<::prost::bytes::Bytes>,
+    /// Inclusive, and not empty. Not set: from the first key.
+    #[prost(bytes = "bytes", optional, tag = "2")]
+    pub start: ::core::option::Option<::prost::bytes::Bytes>,
     /// Exclusive, and not empty. Not set: up to the last key.
     #[prost(bytes = "bytes", optional, tag = "3")]
     pub end: ::core::option::Option<::prost::bytes::Bytes>,

@@ -1,7 +1,7 @@
 //! `POST /v1/delete`: the delete of a range, part by part.
 
 use bytes::Bytes;
-use ringfort_request::{Code, Refusal};
+use ringfort_request::Refusal;
 
 use super::list::write_end;
 use crate::Keys;
@@ -85,11 +85,7 @@ fn parse<'a>(body: &'a Bytes) -> Result<(Asked, Option<String>), Refusal> {
         let is_needed = (plain.is_some() || encoded.is_some()) && !is_forwarded && !all;
         let given = one_of(name, text(name, plain)?, text(&format!("{name}_b64"), encoded)?, body)?;
         if is_needed && given.as_ref().is_none_or(Bytes::is_empty) {
-            let detail = format!(
-                "{name} is empty or null, which would widen the delete: leave {name} out if the range has no such bound, or set all to \
-                 delete all keys"
-            );
-            return Err(Refusal::not_applied(Code::InvalidArgument, detail));
+            return Err(range_delete::empty_bound(name));
         }
         Ok(given)
     };

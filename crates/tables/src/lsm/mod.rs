@@ -18,8 +18,8 @@
 //!   than 255 unmerged changes cannot be opened again. Here, [`LsmOptions::runs_max`] limits them.
 //! - A compaction opens one file of each run at once, outside the cache of descriptors. The same limit
 //!   bounds these.
-//! - Its writers need much memory for long keys and large values. Here, `writer` writes all changes, and
-//!   sweeps merge the files that have such entries.
+//! - Its writers and merges need much memory for long keys and large values. Here, `writer` writes all
+//!   changes, and sweeps merge the files that have such entries.
 //! - The lengths of keys are cut to 16 bits and those of values to 32. The engine's limits are lower.
 
 mod compaction;

@@ -17,16 +17,14 @@
 use std::collections::{HashMap, HashSet};
 use std::ops::Bound;
 
-use lsm_tree::merge::Merger;
-use lsm_tree::{AbstractTree, AnyTree, InternalValue, Slice, Table, TableId};
+use lsm_tree::{AbstractTree, AnyTree, Slice, Table, TableId};
 
+use super::entries::{Entries, Entry, Order};
 use super::layout::{self, Run};
 use super::writer::{PlainFiles, RunWriter};
 
 /// A sweep takes at most about this many steps. More steps need less space, but each one writes tails.
 const STEPS_MAX: u64 = 32;
-
-type Entry = lsm_tree::Result<InternalValue>;
 
 /// The free space that is enough for each step of a sweep over these runs.
 pub(super) fn scratch_bytes(runs: &[Run]) -> u64 {
@@ -139,32 +137,28 @@ impl Step {
         plain: &PlainFiles,
         file_bytes: u64,
     ) -> lsm_tree::Result<Written> {
-        let write_files = |level, entries: &mut dyn Iterator<Item = Entry>| {
-            let mut writer = RunWriter::new(tree, plain, level, file_bytes, 0);
-            for entry in entries {
-                writer.write(entry?)?;
-            }
-            writer.finish()
-        };
-        let head = |file: &Table| {
-            scan(file)
-                .take_while(|entry| !entry.as_ref().is_ok_and(|it| it.key.user_key > self.cut))
-        };
-        let heads = self.inputs.iter().map(|run| run.files.iter().flat_map(head));
-        // The newest entry of a key comes first. No older file remains below the last level, so deletions need no mark there.
-        let (mut previous, keeps_marks) = (None, self.level < last_level(tree));
-        let mut rows = Merger::new(heads.collect()).filter(|entry| {
-            let Ok(entry) = entry else { return true };
-            let key = &entry.key.user_key;
-            previous.replace(key.clone()).as_ref() != Some(key)
+        let new_writer = |level| RunWriter::new(tree, plain, level, file_bytes, 0);
+        let heads = self.inputs.iter().map(|run| run.files[..].into());
+        let keys = (Bound::Unbounded, Bound::Included(self.cut.clone()));
+        let mut entries = Entries::new(heads, &keys, Order::Bulk);
+        // No older file remains below the last level, so deletions need no mark there.
+        let (mut writer, keeps_marks) = (new_writer(self.level), self.level < last_level(tree));
+        while let Some(entry) = entries.next()? {
+            if let Entry::Newest(entry) = entry
                 && (keeps_marks || !entry.is_tombstone())
-        });
-        let merged = write_files(self.level, &mut rows)?;
+            {
+                writer.write(entry)?;
+            }
+        }
+        let merged = writer.finish()?;
         let mut tails = HashMap::new();
         for run in &self.inputs {
             for file in &run.files {
-                let mut tail = file.range((Bound::Excluded(self.cut.clone()), Bound::Unbounded));
-                tails.insert(file.id(), write_files(run.level, &mut tail)?);
+                let mut writer = new_writer(run.level);
+                for entry in file.range((Bound::Excluded(self.cut.clone()), Bound::Unbounded)) {
+                    writer.write(entry?)?;
+                }
+                tails.insert(file.id(), writer.finish()?);
             }
         }
         Ok(Written { merged, tails })
@@ -193,12 +187,4 @@ fn edge_bytes(runs: &[Run]) -> u64 {
 
 fn last_level(tree: &AnyTree) -> u8 {
     tree.tree_config().level_count - 1
-}
-
-/// The entries of a file. They displace nothing from the cache.
-fn scan(file: &Table) -> Box<dyn Iterator<Item = Entry>> {
-    match file.scan() {
-        Ok(entries) => Box::new(entries),
-        Err(error) => Box::new(std::iter::once(Err(error))),
-    }
 }

@@ -404,7 +404,7 @@ impl Iterator for ViewRows {
         if row.is_err() {
             self.entries = None;
         }
-        Some(row)
+        Some(row.map(TableEntry::from))
     }
 }
 

@@ -1,6 +1,7 @@
 //! The rows of one store after one change. Reads use a view, and so never wait for a write, which
 //! holds the locks of `lsm-tree` while it syncs.
 
+use std::ops::Bound;
 use std::sync::Arc;
 
 use lsm_tree::table::filter::standard_bloom::Builder;
@@ -8,7 +9,7 @@ use lsm_tree::{AbstractTree, AnyTree, SeqNo, Slice};
 use ringfort_engine::{TableError, TableStats, TablesState};
 
 use super::compaction::{Due, Limits};
-use super::entries::Entries;
+use super::entries::{Entries, Order};
 use super::guard::reading;
 use super::{layout, sweep};
 use crate::row::{STATE_KEY, decode_state};
@@ -89,9 +90,10 @@ fn readers(tree: &AnyTree) -> (Box<Get>, Box<Scan>, TableStats) {
         let range = Slice::from(start)..Slice::from(end);
         let runs = scanned.iter_levels().flat_map(|level| level.iter()).filter_map(|run| {
             let (first, last) = run.range_overlap_indexes(&range)?;
-            Some(run.get(first..=last)?.to_vec())
+            Some(run.get(first..=last)?.into())
         });
-        Entries::new(runs, &range, reverse)
+        let keys = (Bound::Included(range.start.clone()), Bound::Excluded(range.end.clone()));
+        Entries::new(runs, &keys, if reverse { Order::Reverse } else { Order::Forward })
     };
     (Box::new(get), Box::new(scan), stats)
 }

@@ -18,8 +18,8 @@ use super::directory;
 const BLOCK_BYTES_MIN: u32 = 4 << 10;
 /// A block or a partition ends only with a key that fits into it this many times.
 const KEYS_PER_BLOCK: u32 = 32;
-/// A value from this size on makes its entry large.
-const LARGE_VALUE_BYTES: usize = 64 << 10;
+/// A value from this size on makes its entry large. Such an entry gets a block of its own, so no reader of another entry holds it in memory.
+pub(super) const LARGE_VALUE_BYTES: usize = 64 << 10;
 /// The size of a new file is checked each time that it has received this many bytes of entries.
 const CHECK_BYTES: usize = 64 << 10;
 /// A file takes this many bytes of entries at most, however well they compress. Its whole index is in memory until the file ends.
@@ -51,6 +51,8 @@ pub(super) struct RunWriter<'a> {
     file_bytes: u64,
     /// Is added to the sequence number of each entry.
     change: SeqNo,
+    /// The last entry, unless it was large. The next entry decides whether the block ends with this one.
+    waiting: Option<InternalValue>,
     open: Option<OpenFile>,
     files: Vec<Table>,
 }
@@ -59,7 +61,8 @@ struct OpenFile {
     id: TableId,
     path: PathBuf,
     writer: Writer,
-    block_bytes: u32,
+    /// The arguments of [`Self::with_blocks`] that are in force.
+    blocks: (u32, bool),
     entry_bytes: usize,
 }
 
@@ -72,10 +75,31 @@ impl<'a> RunWriter<'a> {
         file_bytes: u64,
         change: SeqNo,
     ) -> Self {
-        Self { tree, plain, level, file_bytes, change, open: None, files: Vec::new() }
+        Self {
+            tree,
+            plain,
+            level,
+            file_bytes,
+            change,
+            waiting: None,
+            open: None,
+            files: Vec::new(),
+        }
     }
 
-    pub(super) fn write(&mut self, mut entry: InternalValue) -> lsm_tree::Result<()> {
+    pub(super) fn write(&mut self, entry: InternalValue) -> lsm_tree::Result<()> {
+        let is_large = entry.value.len() >= LARGE_VALUE_BYTES;
+        if let Some(previous) = self.waiting.take() {
+            self.append(previous, is_large)?;
+        }
+        if is_large {
+            return self.append(entry, true);
+        }
+        self.waiting = Some(entry);
+        Ok(())
+    }
+
+    fn append(&mut self, mut entry: InternalValue, ends_block: bool) -> lsm_tree::Result<()> {
         let key = &mut entry.key.user_key;
         let key_bytes = u32::from(u16::try_from(key.len()).unwrap_or(u16::MAX));
         let block_bytes = BLOCK_BYTES_MIN.max(key_bytes * KEYS_PER_BLOCK);
@@ -88,8 +112,8 @@ impl<'a> RunWriter<'a> {
             // The index keeps the key, which would keep the whole block that it was read from.
             *key = Slice::from(&key[..]);
         }
-        if block_bytes != file.block_bytes {
-            self.open = self.open.take().map(|file| file.with_block_bytes(block_bytes));
+        if (block_bytes, ends_block) != file.blocks {
+            self.open = self.open.take().map(|file| file.with_blocks(block_bytes, ends_block));
         }
         let file = self.open.as_mut().expect("a file was opened above");
         let checks = file.entry_bytes / CHECK_BYTES;
@@ -105,6 +129,9 @@ impl<'a> RunWriter<'a> {
     }
 
     pub(super) fn finish(mut self) -> lsm_tree::Result<Vec<Table>> {
+        if let Some(last) = self.waiting.take() {
+            self.append(last, false)?;
+        }
         self.finish_file()?;
         Ok(self.files)
     }
@@ -136,12 +163,13 @@ impl OpenFile {
             .use_partitioned_index()
             .use_partitioned_filter()
             .use_data_block_compression(config.data_block_compression_policy[0]);
-        Ok(Self { id, path, writer, block_bytes: BLOCK_BYTES_MIN, entry_bytes: 0 })
+        Ok(Self { id, path, writer, blocks: (BLOCK_BYTES_MIN, false), entry_bytes: 0 })
     }
 
-    fn with_block_bytes(self, block_bytes: u32) -> Self {
-        let writer =
-            self.writer.use_data_block_size(block_bytes).use_meta_partition_size(block_bytes);
-        Self { writer, block_bytes, ..self }
+    /// Sets the size of blocks and partitions, and whether the next entry ends its block anyway.
+    fn with_blocks(self, bytes: u32, ends_block: bool) -> Self {
+        let data_bytes = if ends_block { 0 } else { bytes };
+        let writer = self.writer.use_data_block_size(data_bytes).use_meta_partition_size(bytes);
+        Self { writer, blocks: (bytes, ends_block), ..self }
     }
 }

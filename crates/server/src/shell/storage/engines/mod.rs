@@ -22,7 +22,7 @@ pub use self::warnings::engine_warnings;
 use crate::options::{EngineKind, ServerOptions};
 use crate::shell::start::start_error::StartError;
 use crate::shell::storage::disk::{self, FileDisk};
-use crate::shell::storage::memory::memory_limit;
+use crate::shell::storage::memory::{cache_max, memory_limit};
 
 /// Default of `storage.cache_bytes`. Larger caches gain little, because the system caches files in free memory.
 const CACHE_BYTES: u64 = 256 << 20;
@@ -199,7 +199,8 @@ fn cache_bytes(options: &ServerOptions) -> usize {
         return options.storage.cache_bytes;
     }
     let limit = memory_limit(options.limits.memory_bytes).unwrap_or(u64::MAX);
-    usize::try_from(CACHE_BYTES.min(limit / CACHE_SHARE)).unwrap_or(usize::MAX)
+    let bytes = usize::try_from(CACHE_BYTES.min(limit / CACHE_SHARE)).unwrap_or(usize::MAX);
+    bytes.min(cache_max(limit, options))
 }
 
 fn boxed(files: &[Files]) -> Vec<Box<dyn EngineFiles>> {

@@ -67,8 +67,13 @@ fn with_workers(options: &ServerOptions, limit: u64) -> ServerOptions {
 
 /// The part of the free memory that the log may take at start, as a fraction. The data needs the rest.
 const REOPEN_SHARE: u64 = 16;
-/// `storage.cache_bytes` is at most this fraction of what puts may use. The rest is for files, requests, and changes that wait for the disk.
+/// The caches leave room for so many values of the greatest size. The write of one value is charged for four of them if its shard records
+/// history, and the rest is for the process itself. Caches never shrink, so the write would otherwise wait for ever.
+const VALUES_BESIDE_CACHES: u64 = 8;
+/// `storage.cache_bytes` is at most this fraction of the memory that is left then. The rest is for files, requests, and unflushed changes.
 const CACHE_SHARE: u64 = 2;
+/// However small the memory is, `storage.cache_bytes` may be this fraction of it.
+const CACHE_SHARE_ASSURED: u64 = 8;
 
 /// The state of the process's memory, from measurements of the workers.
 #[derive(Debug)]
@@ -289,13 +294,19 @@ fn fit(options: &mut ServerOptions, memory: Memory) {
     let inflight_max =
         size(memory.inflight_max()).max(options.limits.max_request_bytes + (1 << 20));
     options.limits.inflight_bytes = options.limits.inflight_bytes.min(inflight_max);
-    let cache_max = size((memory.limit - memory.reserve()) / CACHE_SHARE);
-    options.storage.cache_bytes = options.storage.cache_bytes.min(cache_max);
+    options.storage.cache_bytes = options.storage.cache_bytes.min(cache_max(memory.limit, options));
     // Idle clients must not fill the node: connections get half of it, and watchers a quarter.
     let client_bytes = ConnectionMemory::bytes_of_one(options.client_tls.is_some()) as u64;
     let clients = size(memory.limit / client_bytes / memory.workers.max(1));
     options.limits.connections = options.limits.connections.min(clients / 2);
     options.limits.watchers = options.limits.watchers.min(clients / 4);
+}
+
+/// The greatest `storage.cache_bytes` for this limit on the memory.
+pub(super) fn cache_max(limit: u64, options: &ServerOptions) -> usize {
+    let memory = Memory { limit, used: 0, workers: 1, holds_data: false, is_shared: false };
+    let kept = memory.reserve() + VALUES_BESIDE_CACHES * options.limits.max_value_bytes as u64;
+    size((limit.saturating_sub(kept) / CACHE_SHARE).max(limit / CACHE_SHARE_ASSURED))
 }
 
 fn size(bytes: u64) -> usize {
@@ -330,7 +341,8 @@ mod tests {
         };
         assert_eq!(fitted(16 << 10, 4000), [256, 4000]);
         assert_eq!(fitted(1 << 10, 100), [32, 100]);
-        assert_eq!(fitted(1 << 10, 600), [32, 448]);
+        assert_eq!(fitted(1 << 10, 600), [32, 416]);
+        assert_eq!([64, 128, 192].map(|limit| fitted(limit, 100)[1]), [8, 16, 48]);
         assert_eq!(fitted(128, 0), [17, 0], "a request of 16 MiB is admitted");
     }
 

@@ -88,6 +88,11 @@ impl EngineMetrics {
                 sum(|s| s.compactions_failed),
             ),
             (
+                "ringfort_engine_removals_failed",
+                "Failed deletions of unused tables, which the next start repeats",
+                sum(|s| s.removals_failed),
+            ),
+            (
                 "ringfort_engine_blocked_reads",
                 "Reads during which a worker waited for the disk",
                 sum(|s| s.blocked_reads),

@@ -52,6 +52,37 @@ fn assert_no_leftovers(root: &Path, tables: &dyn Tables) {
     assert_eq!(files(root).len() as u64, tables.stats().files + 3, "{:?}", files(root));
 }
 
+/// A merge forgets large values that wait for their turn, and reads them again.
+#[test]
+fn merges_of_large_values_agree_with_an_ordered_map() {
+    let (home, mut random) = (tempfile::tempdir().unwrap(), Random::new(3));
+    let mut model = Model::new();
+    let tables = create(&*open_tight(home.path()).unwrap(), ID, 1, &model).unwrap();
+    for number in 2..20_u8 {
+        let mut change = |_| {
+            let bytes = random.pick(&[0, 0, 10, 10, 70_000, 1_100_000, 2_200_000, 4_300_000]);
+            (key(random.index(12)), (bytes > 0).then(|| vec![number; bytes]))
+        };
+        let changes = (0..4).map(&mut change).collect();
+        add(&*tables, number.into(), &changes).unwrap();
+        apply(&mut model, &changes);
+        if number % 6 == 0 {
+            compact_all(&*tables);
+            assert_tables(&*tables, number.into(), &model);
+        }
+        let (start, end) = (key(random.index(4)), key(8 + random.index(5)));
+        for reverse in [false, true] {
+            let range = Range { start: &start, end: Some(&end), reverse };
+            let summary = |key: &[u8], value: &[u8]| (key.to_vec(), value.len(), value[0]);
+            let rows = tables.rows(range).map(Result::unwrap).map(|row| summary(&row.0, &row.1));
+            let expected = model.range(start.clone()..end.clone()).map(|row| summary(row.0, row.1));
+            let expected: Vec<_> =
+                if reverse { expected.rev().collect() } else { expected.collect() };
+            assert_eq!(Vec::from_iter(rows), expected, "after change {number}");
+        }
+    }
+}
+
 #[test]
 fn sweeps_keep_the_rows_beside_flushes_and_readers() {
     let (home, mut random) = (tempfile::tempdir().unwrap(), Random::new(2));

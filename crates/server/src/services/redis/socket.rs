@@ -175,7 +175,10 @@ impl Socket {
         connection: &mut Connection,
         missing: usize,
     ) -> Poll<io::Result<usize>> {
-        let (input, wanted) = (connection.input(), missing.max(self.read_bytes));
+        let input = connection.input();
+        // More room for what follows a large argument would take a copy of that argument.
+        let is_large = missing > 0 && input.len() >= READ_BYTES_MAX;
+        let wanted = if is_large { missing } else { missing.max(self.read_bytes) };
         // Words that have been parsed keep their buffer alive, so the buffer is filled before the next one is allocated.
         if !input.try_reclaim(wanted) && input.capacity() - input.len() < missing.max(wanted / 4) {
             input.reserve(wanted);
@@ -476,6 +479,20 @@ mod tests {
         first.count(COUNTED_BYTES_MIN);
         second.count(COUNTED_BYTES_MIN);
         second.admit(large, true).await.unwrap();
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_last_bytes_of_a_large_argument_do_not_enlarge_its_buffer() {
+        let (mut client, mut socket, mut connection) =
+            connect(&Budget::new(LIMIT), &Overdraft::default());
+        let (command, mut sessions) = (echo(1 << 20), Sessions::new(1));
+        for part in [&command[..100], &command[100..command.len() - 9], &command[..1]] {
+            client.write_all(part.as_bytes()).await.unwrap();
+            socket.read(&mut connection).await.unwrap();
+            connection.poll(Monotonic(0), &mut sessions, &|_| 0);
+        }
+        assert!(connection.input().len() > (1 << 20) - 9);
+        assert!(connection.input().capacity() < command.len() + READ_BYTES_MAX);
     }
 
     #[tokio::test(start_paused = true)]

@@ -175,13 +175,22 @@ impl MemoryAdmission {
             return None;
         }
         let Some(spare) = self.measured.max(self.share.growth_max).checked_sub(growth) else {
-            return Some(FullMemory::Own);
+            return match self.may_borrow(growth) {
+                true => self.full_peer_for(node, group, configuration, growth),
+                false => Some(FullMemory::Own),
+            };
         };
         // Eviction makes no further room for a put that fits, so such a put has to pass after a measurement.
         let kept = if growth > SMALL_GROWTH_BYTES { self.kept() } else { 0 };
         let needed = growth + kept.min(spare / 2);
         let own = (needed > self.share.growth_max).then_some(FullMemory::Unmeasured);
         self.full_peer_for(node, group, configuration, growth).or(own)
+    }
+
+    /// Whether a put that exceeds all free memory may take the rest from the reserve. Half of a put's growth is for the log, and an engine on
+    /// disk soon frees all of it. The put could wait for ever otherwise, because no delete makes room on such a node.
+    fn may_borrow(&self, growth: u64) -> bool {
+        !self.holds_data() && growth / 2 <= self.own() && growth <= self.share.intake_max
     }
 
     /// Checks only the memory of the group's other nodes, and returns the reason if one of them cannot take `growth` more bytes.
@@ -362,6 +371,25 @@ mod tests {
         assert_eq!([takes(MIB, false), takes(16 * MIB, false)], [false, true]);
         assert_eq!([takes(16 * MIB, false), takes(MIB, true)], [false, false]);
         assert!(takes(16 * MIB, false));
+    }
+
+    #[test]
+    fn one_large_put_on_disk_may_take_half_of_its_growth_from_the_reserve() {
+        let on_disk = |used| {
+            let mut admission = with_used(used * MIB);
+            admission.measure(Memory { holds_data: false, ..admission.share.memory }.share());
+            admission
+        };
+        let admits =
+            |of: &MemoryAdmission| of.full_for(NodeNumber(0), GroupId(1), None, 32 * MIB).is_none();
+        let mut admission = on_disk(80);
+        assert_eq!(
+            [&admission, &on_disk(81), &with_used(80 * MIB)].map(admits),
+            [true, false, false]
+        );
+        admission.admit(32 * MIB);
+        assert!(!admits(&admission));
+        assert_eq!(admission.full_for(NodeNumber(0), GroupId(1), None, 200), None);
     }
 
     #[test]

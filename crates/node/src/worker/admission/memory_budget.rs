@@ -6,7 +6,7 @@
 //!                                                  └─────────── reserve ─────────────────┘
 //! ```
 //!
-//! A put is refused if it would reach into the reserve. Deletes, expiry, small overwrites and the catalog use the reserve.
+//! A put is refused if it would reach into the reserve. Deletes, expiry, small overwrites and the catalog use the reserve, and so can half of one put on disk.
 //! So do the entries of shards that other nodes lead, because those nodes may learn late that this one is full; but a part stays free even then.
 
 /// The inputs of the decision, in bytes.

@@ -5,8 +5,9 @@ use ringfort_types::Key;
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let endpoint = std::env::var("RINGFORT_ENDPOINT").unwrap_or("http://127.0.0.1:7400".into());
-    let client = Client::builder(&[endpoint.parse()?]).build()?;
+    let urls = std::env::var("RINGFORT_ENDPOINT").unwrap_or("http://127.0.0.1:7400".into());
+    let endpoints = urls.split(',').map(str::parse).collect::<Result<Vec<_>, _>>()?;
+    let client = Client::builder(&endpoints).build()?;
     client.put(&Key::new("app/greeting")?, "hello".into(), &PutOptions::default()).await?;
 
     let mut scan = client.scan(ListQuery { prefix: "app/".into(), ..ListQuery::default() });

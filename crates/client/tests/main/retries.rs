@@ -92,6 +92,14 @@ async fn a_write_to_unreachable_endpoints_is_not_applied() {
 }
 
 #[tokio::test]
+async fn the_refusal_of_a_node_says_more_than_an_endpoint_that_is_down() {
+    let fake = Fake::start(vec![OVERLOADED, OVERLOADED]).await;
+    let client = client(&[fake.endpoint.clone(), unreachable_endpoint().await]);
+    let error = client.put(&key(), Bytes::new(), &once()).await.unwrap_err();
+    assert_eq!((error.code(), error.attempts), (Some(Code::Overloaded), 4));
+}
+
+#[tokio::test]
 async fn a_server_may_name_the_date_of_the_next_attempt() {
     // The expiry follows the clock of the server, not that of the client.
     let later = Act::Answer(

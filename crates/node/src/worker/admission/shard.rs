@@ -262,7 +262,7 @@ mod tests {
     fn memory_is_room_only_where_it_holds_the_data() {
         let with = |holds_data| {
             let memory =
-                Memory { limit: 128 * MIB, used: 0, workers: 1, holds_data, is_shared: false };
+                Memory { limit: 64 * MIB, used: 0, workers: 1, holds_data, is_shared: false };
             let mut disk = DiskAdmission::default();
             disk.memory.measure(memory.share());
             disk

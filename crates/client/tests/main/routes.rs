@@ -2,10 +2,11 @@
 
 use bytes::Bytes;
 use ringfort_client::{Client, Endpoint, Options, PutOptions, random_idempotency_key};
-use ringfort_types::Key;
 use ringfort_types::request::Consistency;
+use ringfort_types::{Code, Key, Outcome};
 
 use crate::fake::{Act, Fake, unreachable_endpoint};
+use crate::nodes::Node;
 
 const WRITTEN: Act = Act::Answer(200, "", r#"{"version":17}"#);
 const FOUND: Act = Act::Answer(200, "etag: \"5\"\r\n", "value");
@@ -148,6 +149,26 @@ async fn a_leader_that_cannot_be_reached_is_passed_over_by_way_of_an_endpoint() 
     let written = client.put(&key(), Bytes::from_static(b"v"), &once()).await;
     written.unwrap();
     assert_eq!(lines(&first), ["GET /v1/cluster/map", "PUT /v1/kv/k"]);
+}
+
+#[tokio::test]
+async fn the_refusal_of_a_node_says_more_than_a_node_that_is_down() {
+    for (body, outcome) in [
+        (r#"{"code":"unavailable","outcome":"not_applied"}"#, Outcome::NotApplied),
+        (r#"{"code":"unavailable","outcome":"unknown"}"#, Outcome::Unknown),
+    ] {
+        // The pause leaves no time for a second round.
+        let leader = Node::start(&[Act::Answer(503, "retry-after: 9\r\n", body)]).await;
+        let gone = unreachable_endpoint().await;
+        leader.script().map = Some(map(&[&leader.endpoint, &gone], 0, 3));
+        let client = client(std::slice::from_ref(&leader.endpoint));
+        let identified =
+            PutOptions { idempotency_key: random_idempotency_key(), ..PutOptions::default() };
+        let error = client.put(&key(), Bytes::new(), &identified).await.unwrap_err();
+        assert_eq!(error.code(), Some(Code::Unavailable), "{error}");
+        assert_eq!((error.outcome(), error.attempts), (Some(outcome), 2));
+        assert_eq!(error.endpoint.as_ref(), Some(&leader.endpoint));
+    }
 }
 
 #[tokio::test]

@@ -12,7 +12,7 @@ use crate::handshake::Mismatch;
 /// The error behind a failure.
 pub(crate) type Source = Box<dyn std::error::Error + Send + Sync>;
 
-/// A failed call.
+/// A failed call. If one node refused the call and the later attempts could not reach other nodes, the refusal counts as the last attempt.
 #[derive(Debug)]
 pub struct Error {
     /// The endpoint of the last attempt. `None` if there was none.
@@ -120,6 +120,19 @@ impl Error {
             Failure::NotSent(_) | Failure::Lost(_) | Failure::TimedOut { .. }
         );
         self.endpoint.as_ref().filter(|_| is_silent)
+    }
+
+    /// The error of a call after a further attempt. A refusal, such as that of a node without a majority, says more than another node
+    /// that is down. The outcome and the number of attempts are always those of `latest`, because they cover the whole call.
+    pub(crate) fn followed_by(self, latest: Self) -> Self {
+        let is_down =
+            matches!(latest.failure, Failure::NotSent(_) | Failure::TimedOut { sent: false, .. })
+                && !latest.connect_error().is_some_and(ConnectError::is_tls_mismatch);
+        if is_down && self.refusal().is_some() && self.endpoint != latest.endpoint {
+            Self { outcome: latest.outcome, attempts: latest.attempts, ..self }
+        } else {
+            latest
+        }
     }
 
     pub(crate) fn invalid(detail: impl Into<String>, write: bool) -> Self {

@@ -93,12 +93,7 @@ pub(crate) async fn execute(
             continue;
         }
         let is_mismatch = latest.connect_error().is_some_and(ConnectError::is_tls_mismatch);
-        // So does the refusal of another node, for example one without a majority.
-        let says_less = error.refusal().is_some()
-            && error.endpoint != latest.endpoint
-            && latest.connect_error().is_some()
-            && !is_mismatch;
-        error = if says_less { Error { attempts, ..error } } else { latest };
+        error = error.followed_by(latest);
         mismatches = if is_mismatch { mismatches + 1 } else { 0 };
         match decision {
             // A further endpoint may belong to the primary. That knows nothing of earlier attempts.

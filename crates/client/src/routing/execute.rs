@@ -193,7 +193,10 @@ impl<'a> Execution<'a> {
             self.unanswered = Some(Box::new((endpoint.clone(), Instant::now())));
         }
         self.round.tried.push(Arc::clone(node));
-        self.error = Some(Box::new(error));
+        self.error = Some(Box::new(match self.error.take() {
+            Some(earlier) => earlier.followed_by(error),
+            None => error,
+        }));
         let RetryDecision::Retry { after } = decision else { return false };
         self.backoff = after;
         true

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use ringfort_cluster::control::CreatedGroups;
 use ringfort_log::Headroom;
-use ringfort_node::{Memory, RoundStats};
+use ringfort_node::{Memory, MemoryShare, RoundStats};
 use ringfort_request::redis::{Programs, RedisRequest, keys};
 use ringfort_request::{
     Condition, HistoryRead, Identity, Operation, Request, Response, Selector, ShardAnswer,
@@ -123,6 +123,55 @@ fn small_changes_of_many_pages_are_staged_as_patches() {
     assert!(reply == ":0\r\n" && long_runs == 2 && patches >= 10, "{long_runs} {patches}");
     let expected = format!("*2\r\n$50\r\n{:x>50}\r\n$50\r\n{:x>50}\r\n", "new", "old");
     assert_eq!(run(3, "HMGET h f50 f51".into()).0, expected);
+}
+
+/// Runs a command that may become long, and returns its reply.
+fn call(node: &mut SimNode, sequence: u64, line: &str) -> String {
+    let arguments = Vec::from_iter(line.split(' ').map(|word| Bytes::from(word.to_owned())));
+    let request = RedisRequest {
+        session: 1,
+        sequence,
+        programs: Programs::of_commands([arguments]),
+        value_bytes_max: 1 << 20,
+        program_bytes_max: 1000,
+        may_be_long: true,
+        ..RedisRequest::default()
+    };
+    let (now, request) = (node.now, Request::Redis(keys::shard_of(0, SHARDS), request.into()));
+    assert_eq!(node.worker().request(now, &context(now), request, numbered(sequence)), None);
+    for _ in 0..100 {
+        node.settle().unwrap();
+        if !node.answers.is_empty() {
+            break;
+        }
+        node.pass(Duration::from_millis(100)).unwrap();
+    }
+    let Some((_, Ok(Response::Shard(answer)))) = node.answers.pop() else { panic!("no answer") };
+    let ShardAnswer::Redis(answer) = *answer else { panic!("another answer") };
+    String::from_utf8_lossy(&answer.replies).into_owned()
+}
+
+#[test]
+fn a_removal_that_is_too_large_for_a_full_node_is_told_to_use_a_smaller_count() {
+    let mut options = options(CreatedGroups::None);
+    (options.log.segment_bytes, options.log.log_bytes_target) = (4 << 20, 64 << 20);
+    let mut node = SimNode::start(SimDisk::new(113), options, Monotonic(1)).unwrap();
+    node.settle().unwrap();
+    // Every page has an `x`, and all pages together exceed half of the reserve of 32 MiB.
+    let push = format!("RPUSH l{}", format!(" x {}", "y".repeat(400)).repeat(1000));
+    for sequence in 1..=48 {
+        assert_eq!(call(&mut node, sequence, &push), format!(":{}\r\n", 2000 * sequence));
+    }
+    // The data may not grow, but the command has enough memory to run.
+    let memory =
+        Memory { limit: 256 << 20, used: 0, workers: 1, holds_data: true, is_shared: false };
+    node.worker().budgets().set_memory(MemoryShare { growth_max: 0, ..memory.share() });
+
+    let reply = call(&mut node, 49, "LREM l 0 x");
+    assert!(reply.starts_with("-OOM ") && reply.contains("a smaller count"), "{reply}");
+    assert_eq!(call(&mut node, 50, "LREM l 1000 x"), ":1000\r\n");
+    let reply = call(&mut node, 51, &push);
+    assert!(reply.starts_with("-OOM ") && !reply.contains("a smaller count"), "{reply}");
 }
 
 /// Starts a node whose database 0 has 100 keys, and a history of 10 MB.

@@ -251,3 +251,32 @@ pub(super) fn shortage(gate: &mut Gate<'_>, growth: u64) -> Shortage {
         None => Shortage::Passing,
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use ringfort_raft::Configuration;
+    use ringfort_types::{NodeNumber, ReplicaId};
+
+    use super::*;
+
+    #[test]
+    fn only_a_removal_that_rewrites_too_much_is_told_to_use_a_smaller_count() {
+        let (disk, mut exemptions) = (DiskAdmission::default(), Exemptions::default());
+        let voters = Configuration::initial([ReplicaId::new(1, NodeNumber(0))]);
+        let shard = Some((Shard::for_test(&disk, &voters), &mut exemptions));
+        let mut room = Room { shard, copies: 1, exempt_bytes_max: 1 << 20, ..Room::default() };
+        let mut admit = |removes_first, value_bytes, net_bytes| {
+            let program =
+                Growth { effects: 1, value_bytes, net_bytes, removes_first, ..Growth::default() };
+            room.admit(&program, Some(&Limit::Full(Full::OwnDisk, 1)), Some("full"))
+        };
+        let refusal = admit(true, 2 << 20, 0);
+        assert!(
+            matches!(&refusal, Admission::Refuse(it) if it.contains("a smaller count")),
+            "{refusal:?}"
+        );
+        assert_eq!(admit(true, 1 << 19, 0), Admission::Admit);
+        assert_eq!(admit(true, 2 << 20, 2 << 20), Admission::Refuse("full".into()));
+        assert_eq!(admit(false, 2 << 20, 0), Admission::Refuse("full".into()));
+    }
+}

@@ -199,7 +199,8 @@ impl<'a> Room<'a> {
             && let Err(wanted) = self.admit_effects(program, limit)
         {
             self.wanted = wanted;
-            return lacks_room.map_or(Admission::Wait, |it| Admission::Refuse(it.to_owned()));
+            return lacks_room
+                .map_or(Admission::Wait, |it| Admission::Refuse(explain(it, program)));
         }
         if let Some(pace) = self.pace_of(program) {
             pace.count(program.reply_bytes as u64);
@@ -237,6 +238,17 @@ impl<'a> Room<'a> {
         }
         Err(growth)
     }
+}
+
+/// Why a program is refused, if `detail` says which node is full. That text promises that deletes work, so a refused removal needs its own
+/// remedy. A small removal that lets no data grow is always exempt.
+pub(super) fn explain(detail: &str, program: &Growth) -> String {
+    if !program.removes_first || program.net_bytes > 0 {
+        return detail.to_owned();
+    }
+    format!(
+        "{detail}; however, this removal has to rewrite more data than fits, so remove fewer elements at once, for example with a smaller count"
+    )
 }
 
 /// Finds out whether room will be made for a program that has found none.

@@ -30,7 +30,7 @@ use crate::worker::quotas::Ledger;
 use crate::worker::redis::bounds::{ABANDONED_AFTER, SMALL_ANSWER_BYTES};
 use crate::worker::redis::event::Event;
 use crate::worker::redis::progress::FETCHES_MAX;
-use crate::worker::redis::room::{Exemptions, Room, Shortage, Staging};
+use crate::worker::redis::room::{Exemptions, Room, Shortage, Staging, explain};
 use crate::worker::redis::write_back::allows_journals;
 use crate::worker::{RoundStats, WorkerConfig};
 
@@ -263,7 +263,9 @@ impl Program {
                     (now, Some(growth), self.reruns + 1);
                 Phase::Waiting(Need::Room(wanted))
             }
-            (Phase::Staging { .. }, Shortage::Lasting(detail)) => full(&detail),
+            (Phase::Staging { outcome, .. }, Shortage::Lasting(detail)) => {
+                full(&explain(&detail, &outcome.growth))
+            }
             (Phase::Staging { .. }, _) if now.since(self.progressed) >= STALL_MAX => full(
                 "the nodes have not made room for the effects of the long program in time: see `ringfort doctor`",
             ),

@@ -101,4 +101,19 @@ mod tests {
         assert_eq!(prepare_all(&mut operations).unwrap().0, [2]);
         assert_eq!(operations, with(Condition::Exists));
     }
+
+    #[test]
+    fn only_redis_writes_the_token_of_a_revocation() {
+        for (name, is_allowed) in [
+            ("{redis-functions}~r", false),
+            ("{redis-functions}~f/r", true),
+            ("{redis-functions}~r1", true),
+            ("{redis0}~r", true),
+        ] {
+            let delete = Operation::Delete { key: key(name), condition: Condition::Always };
+            for mut operation in [delete, keep(name, Condition::Exists)] {
+                assert_eq!(prepare(&mut operation, &[]).is_ok(), is_allowed, "{name}");
+            }
+        }
+    }
 }

@@ -74,3 +74,26 @@ impl Omitted {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use ringfort_types::{Key, Version};
+
+    use super::*;
+
+    #[test]
+    fn an_export_is_complete_without_the_token_of_a_revocation() {
+        let item = |key: &'static str| Item {
+            key: Key::new(key).unwrap(),
+            version: Version(1),
+            value: "v".into(),
+            ttl_ms: None,
+        };
+        let mut items = vec![item("{redis-functions}~f"), item("{redis-functions}~r")];
+        let mut omitted = Omitted::default();
+        omitted.take_from(&mut items);
+        assert_eq!(items.len(), 1);
+        assert_eq!(items[0].key.as_bytes(), b"{redis-functions}~f");
+        assert!(omitted.refuse(b"{redis-functions}~").is_ok());
+    }
+}

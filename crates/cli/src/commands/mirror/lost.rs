@@ -227,8 +227,10 @@ mod tests {
     }
 
     #[test]
-    fn a_cached_script_is_no_lost_write() {
-        for (key, is_saved) in [("{redis0}~se0e1f9", false), ("{redis0}/~s", true)] {
+    fn a_cached_script_and_the_token_of_a_revocation_are_no_lost_writes() {
+        for (key, is_saved) in
+            [("{redis0}~se0e1f9", false), ("{redis-functions}~r", false), ("{redis0}/~s", true)]
+        {
             let put = Change { kind: ChangeKind::Put.into(), key: key.into(), ..Change::default() };
             assert_eq!(line_of(&Lost::Change(put)).is_some(), is_saved, "{key}");
         }

@@ -151,6 +151,19 @@ fn a_change_needs_a_token_with_more_than_half_of_its_time_left() {
 }
 
 #[test]
+fn a_change_begins_again_if_a_range_delete_has_removed_its_token() {
+    let server = &mut Server::new(1);
+    load(server, &library("a", "return 1"));
+    let token = delete(server, None);
+    assert!(server.store.keys.remove(&b"{redis-functions}~r"[..]).is_some());
+    let next = delete(server, token);
+    assert!(next.is_some() && next != token, "the old revocation would count");
+    assert_eq!(server.run("FCALL a 0"), ":1\r\n");
+    assert_eq!(delete(server, next), None);
+    assert_eq!(server.run("FCALL a 0"), "-ERR Function not found\r\n");
+}
+
+#[test]
 fn a_token_does_not_expire_while_its_change_is_in_the_log() {
     let (server, other) = (&mut Server::new(1), &mut Sessions::new(2));
     let function = "{function_name='a', flags={'no-writes'}, callback=function() return 1 end}";

@@ -3,13 +3,13 @@
 //! The first attempt of such a program only stores a *token*. While the token exists, no connection keeps the result of a lookup. The
 //! sender then reaches all leaders, and repeats the program with the token, which the change removes.
 
-use ringfort_request::redis::{Ending, Revocation};
+use ringfort_request::redis::{Ending, Revocation, keys};
 
 use crate::db::Db;
 use crate::error::Result;
 
 /// The internal name of the token.
-const TOKEN: &[u8] = b"r";
+const TOKEN: &[u8] = &[keys::REVOCATION];
 /// The token of a sender that has failed expires after this time. A sender whose token is gone begins again.
 const TOKEN_TTL_MS: u64 = 600_000;
 

@@ -1,4 +1,4 @@
-//! The rules that keep a client's write from reviving an expired key, and from damaging a Redis collection.
+//! The rules that keep a client's write from reviving an expired key, and from damaging the internal keys of Redis.
 //!
 //! They apply before a request reaches the backend. So stored entries, Redis commands, restores and mirrors are not subject to them.
 

@@ -2,7 +2,7 @@
 //! a collection could be from different moments.
 
 use ringfort_client::Client;
-use ringfort_request::redis::keys::INTERNAL;
+use ringfort_request::redis::keys::{INTERNAL, is_revocation};
 use ringfort_types::request::Item;
 
 use crate::cluster::Cluster;
@@ -46,6 +46,8 @@ pub struct Omitted {
 impl Omitted {
     /// Removes large collections and their pages from the items, and counts them.
     pub(super) fn take_from(&mut self, items: &mut Vec<Item>) {
+        // An import would refuse this key, which holds no data.
+        items.retain(|item| !is_revocation(item.key.as_bytes()));
         items.retain(|item| {
             match Stored::of(item.key.as_bytes(), &item.value) {
                 Stored::Whole => return true,

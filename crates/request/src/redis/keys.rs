@@ -6,6 +6,7 @@
 //! {redis3}~pt…       a timer: the clock or an alarm for the deadlines of fields
 //! {redis3}~s…        a script
 //! {redis-functions}~f…   the libraries of functions, which all databases share
+//! {redis-functions}~r    the token of a revocation of libraries
 //!
 //! value   a string that does not begin with the marker
 //!         marker(4)  00  string                                                         a string that begins with the marker
@@ -47,6 +48,8 @@ pub const FIELD_ALARMS: &[u8] = b"pta";
 pub const FIELD_ALARMS_BY_NAME: &[u8] = b"ptn";
 /// Follows [`INTERNAL`] in the key of a script.
 pub const SCRIPTS: u8 = b's';
+/// Follows [`INTERNAL`] in the key of the token with which a change of the libraries revokes their copies.
+pub const REVOCATION: u8 = b'r';
 /// Follows [`INTERNAL`] in the channel of a keyspace event.
 pub const EVENTS: u8 = b'e';
 /// Follows [`INTERNAL`] in a shard channel.
@@ -264,6 +267,13 @@ pub fn is_timer(key: &[u8]) -> bool {
     matches!(split(key), Some((_, [INTERNAL, name @ ..])) if name.starts_with(TIMERS))
 }
 
+/// Whether a key is the token of a revocation of libraries. The token is no data, and has a meaning only in its own cluster.
+#[inline]
+#[must_use]
+pub fn is_revocation(key: &[u8]) -> bool {
+    matches!(key.strip_prefix(LIBRARIES_TAG.as_bytes()), Some([INTERNAL, REVOCATION]))
+}
+
 /// The key of a database's clock for the deadlines of fields.
 #[must_use]
 pub fn field_clock(database: u32) -> Bytes {
@@ -284,7 +294,7 @@ pub fn needs_journals(key: &[u8]) -> bool {
     page_of(key).is_some() && split(key).is_some_and(|(_, name)| name.len() > 2 + 16 + 1 + 12)
 }
 
-/// Why the key API must not write this key, or must not store this value under any key. `None`: the write damages no collection.
+/// Why the key API must not write this key, or must not store this value under any key. `None`: the write is harmless to Redis.
 #[inline]
 #[must_use]
 pub fn write_fault(key: &[u8], value: Option<&[u8]>) -> Option<&'static str> {
@@ -296,6 +306,12 @@ pub fn write_fault(key: &[u8], value: Option<&[u8]>) -> Option<&'static str> {
     if is_timer(key) {
         return Some(
             "the key measures the times to live of the fields of Redis hashes, and writing or deleting it would change when those fields expire. The key is removed after the last of those fields",
+        );
+    }
+    // A range delete needs no such rule. It takes turns with the rounds, and a change that misses its token begins again.
+    if is_revocation(key) {
+        return Some(
+            "the key belongs to a change of the Redis libraries, and writing it could let a replaced function run again. Leave the key out. The next replacement or deletion of a library removes the key",
         );
     }
     let (head, _) = CollectionHead::decode(value?)?;

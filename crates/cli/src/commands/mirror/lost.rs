@@ -178,7 +178,11 @@ fn line_of(lost: &Lost) -> Option<Value> {
         {
             return None;
         }
-        Lost::Item(timer) | Lost::Change(timer) if keys::is_timer(&timer.key) => return None,
+        Lost::Item(internal) | Lost::Change(internal)
+            if keys::is_timer(&internal.key) || keys::is_revocation(&internal.key) =>
+        {
+            return None;
+        }
         Lost::History(shard) => return Some(json!({ "op": "history_gone", "shard": shard })),
         Lost::Item(item) if item.kind() == ChangeKind::Put => ("key", item),
         Lost::Item(item) if item.kind() == ChangeKind::Appended => ("message", item),

@@ -34,6 +34,20 @@ fn a_new_mirror_replaces_the_backup_of_its_empty_state() {
 }
 
 #[test]
+fn only_a_resync_that_may_lose_writes_forgets_the_last_good_backup() {
+    let (home, east, west) = (tempfile::tempdir().unwrap(), single(), single());
+    let [_, mirror] = mirrored(home.path(), &east, &west);
+    mirror.ok("backup create b/");
+    for (flags, is_good) in
+        [("--accept-loss --dry-run", true), ("--yes", true), ("--accept-loss --yes", false)]
+    {
+        mirror.ok(&format!("mirror resync {flags}"));
+        until("the copy", || mirror.ok("mirror status -o json").json()["state"] == "following");
+        assert_eq!(last_good(&mirror).is_object(), is_good, "{flags}");
+    }
+}
+
+#[test]
 fn a_backup_of_a_stopped_mirror_has_the_time_of_the_mirrors_data() {
     let (home, east, west) = (tempfile::tempdir().unwrap(), single(), single());
     let began = format_time(now_ms());

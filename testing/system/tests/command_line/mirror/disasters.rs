@@ -213,6 +213,8 @@ fn a_rejoin_names_and_saves_lost_changes_of_users_and_quotas() {
         .ok("mirror rejoin --save-lost lost.jsonl")
         .says(r#"differ in user "ada", role "revoked", quota "shop"."#)
         .says("would undo revocations");
+    let record = pair.east.ok("backup schedule -o json").json();
+    assert!(record["last_good"].is_null(), "{record}");
     pair.west.ok("backup restore lost.jsonl.rfb --into old/ --with-users --yes");
     pair.west.ok("auth user show ada");
     assert!(pair.west.ok("quota list").text().contains("shop/"));

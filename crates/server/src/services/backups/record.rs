@@ -60,7 +60,8 @@ pub(crate) async fn change(
     }
 }
 
-/// Makes the next scheduled backup due at once. The backups from before a cluster became a mirror have none of the primary's data.
+/// Makes the next scheduled backup due at once. The backups from before a cluster became a mirror have none of the primary's data, or
+/// have writes that the primary lacks.
 pub(crate) async fn forget_backups(
     shell: &impl Catalog,
     deadline: Monotonic,

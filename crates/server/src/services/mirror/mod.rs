@@ -12,7 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use prost::Message;
 use ringfort_listener::clock;
-use ringfort_mirror::{Command, Runner, Status};
+use ringfort_mirror::{Action, Command, Runner, Status};
 use ringfort_request::{BackupCall, BackupStep, Context, ReadyCheck, Refusal};
 use ringfort_types::Outcome;
 
@@ -48,8 +48,11 @@ pub(crate) async fn answer(
         outcome: refusal.outcome.or(Some(Outcome::NotApplied)),
         ..refusal
     })?;
+    // A rejoin always has `accept_loss`. After a resync without it, the backups are still earlier states of the primary.
+    let discards_writes =
+        matches!(command.action, Action::Rejoin | Action::Resync) && command.accept_loss;
     if !dry_run
-        && status.state == "starting"
+        && (status.state == "starting" || discards_writes)
         && let Err(refusal) = backups::record::forget_backups(shell, context.deadline).await
     {
         tracing::warn!("the last good backup may be older than the mirror: {}", refusal.detail);

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use prost::Message;
 use ringfort_request::{
     BackupCall, BackupPage, BackupRead, BackupReport, BackupStep, Change, Controls, Cut,
-    Description, Origin, Seen, ShardCut,
+    Description, MirrorAnswer, MirrorShard, Origin, Seen, ShardCut,
 };
 use ringfort_types::Monotonic;
 use xxhash_rust::xxh3::xxh3_64;
@@ -26,6 +26,10 @@ pub(super) struct State {
     pub(super) calls: usize,
     /// For each shard, the value of each change. Every change writes a new key.
     pub(super) histories: [Vec<u8>; SHARDS as usize],
+    /// The position up to which all histories are trimmed.
+    pub(super) trimmed: u64,
+    /// The part of each shard in a mirror. The time of a shard is the number of calls.
+    pub(super) mirror: MirrorShard,
     pub(super) lacks_fingerprints: bool,
     pub(super) is_below_floor: bool,
     pub(super) leaderless: Vec<u32>,
@@ -128,6 +132,10 @@ impl State {
             }
             BackupStep::Read(read) => (!self.leaderless.contains(&call.shard))
                 .then(|| self.page(call.shard, &read).encode_to_vec()),
+            BackupStep::Mirror(_) => Some(
+                MirrorAnswer { shard: self.mirror.clone(), ..MirrorAnswer::default() }
+                    .encode_to_vec(),
+            ),
             BackupStep::Cut(_) => self.leaderless.is_empty().then(|| self.cut().encode_to_vec()),
             BackupStep::PartialCut(_) => Some(self.cut().encode_to_vec()),
             BackupStep::GetControls(_) | BackupStep::Report(_) if self.is_catalog_down => None,
@@ -198,6 +206,8 @@ impl State {
             through,
             end,
             fingerprint,
+            is_gone: read.after.is_some_and(|after| after < self.trimmed),
+            clock_ms: self.calls as u64,
             ..BackupPage::default()
         }
     }

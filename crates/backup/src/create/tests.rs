@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use ringfort_request::ClockReadings;
+use ringfort_request::{ClockReadings, ShardRole};
 
 use super::model::{Model, START_MS, State};
 use crate::format::{Encryption, HEADER_BYTES, Header, Manifest, Reader};
@@ -167,6 +167,35 @@ fn a_continuous_backup_reports_a_rollback_and_no_point_mixes_the_histories() {
         let state = site.model.state.borrow();
         let reasons = Vec::from_iter(state.reports.iter().flat_map(|report| &report.gap_reason));
         assert!(matches!(reasons[..], [reason] if reason.contains("rolled back")), "{reasons:?}");
+    }
+}
+
+#[test]
+fn a_larger_history_is_no_remedy_for_a_gap_that_a_copy_of_the_primary_has_caused() {
+    const TRIM: u64 = 30;
+    for (role, disowned_ms, is_caused_by_copy) in [
+        (ShardRole::Primary, 0, false),
+        (ShardRole::Fenced, TRIM, false),
+        (ShardRole::Copying, 1, true),
+        (ShardRole::Mirror, TRIM, true),
+        (ShardRole::Mirror, 1, false),
+    ] {
+        let site = Site::new(|state: &mut State| {
+            if state.calls as u64 == TRIM {
+                state.histories.iter_mut().for_each(|history| history.push(NEW));
+                state.trimmed = 2;
+                state.mirror.set_role(role);
+                state.mirror.disowned_ms = disowned_ms;
+            }
+        });
+        site.run(async |backup| continue_for(backup, every(100, 3_600_000), 9).await);
+        let state = site.model.state.borrow();
+        let reason = state.reports.iter().find_map(|report| report.gap_reason.as_ref()).unwrap();
+        assert_eq!(
+            ["copy of its primary", "history.max_bytes"].map(|words| reason.contains(words)),
+            [is_caused_by_copy, !is_caused_by_copy],
+            "{role:?} since {disowned_ms}: {reason}"
+        );
     }
 }
 

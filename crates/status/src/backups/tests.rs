@@ -68,6 +68,16 @@ fn a_loss_is_named_with_the_remaining_backup_until_it_is_dismissed() {
 }
 
 #[test]
+fn the_warning_of_a_gap_has_only_the_remedy_of_its_cause() {
+    for (reason, count) in [("behind: raise history.max_bytes", 1), ("rolled back", 0)] {
+        let gap_reason = Some(reason.into());
+        let record = BackupsView { gap_unix_ms: Some(NOW), gap_reason, ..BackupsView::default() };
+        let warning = record.warnings(NOW).remove(0);
+        assert_eq!(warning.matches("history.max_bytes").count(), count, "{warning}");
+    }
+}
+
+#[test]
 fn a_missing_target_matters_only_while_the_schedule_is_on() {
     for enabled in [true, false] {
         let schedule = Some(Schedule { enabled, ..Schedule::default() });

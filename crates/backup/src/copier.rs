@@ -12,7 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use ringfort_request::{BackupPage, BackupRead, Change, Seen};
+use ringfort_request::{BackupPage, BackupRead, Change, MirrorRead, Seen, ShardRole};
 use ringfort_types::Monotonic;
 
 use crate::calls::{Calls, malformed};
@@ -55,6 +55,8 @@ struct Lane {
     /// `None`: its copy is complete.
     cursor: Option<Bytes>,
     copy: u32,
+    /// The shard's time at the last page that reached the end of the history.
+    caught_up_ms: u64,
     /// When its changes are read next.
     due: Monotonic,
     is_reading: bool,
@@ -64,7 +66,15 @@ impl Lane {
     /// A lane whose copy with this number has not begun.
     fn new(copy: u32) -> Self {
         let cursor = (copy != LEFT_OUT).then(Bytes::new);
-        Self { seen: None, cut: None, cursor, copy, due: Monotonic::default(), is_reading: false }
+        Self {
+            seen: None,
+            cut: None,
+            cursor,
+            copy,
+            caught_up_ms: 0,
+            due: Monotonic::default(),
+            is_reading: false,
+        }
     }
 }
 
@@ -314,9 +324,12 @@ impl<'a> Copier<'a> {
             .is_some();
         lane.is_reading = false;
         if page.is_gone {
-            return self.copy_again(shard);
+            return self.copy_again(shard).await;
         }
         lane.seen = Some(page.seen());
+        if page.through == page.end {
+            lane.caught_up_ms = page.clock_ms;
+        }
         // The cut is checked with every page up to its end, because the history could fork between two pages.
         lane.cut.take_if(|cut| {
             *cut == page.seen() || checked.contains(cut) && page.through >= cut.position
@@ -349,13 +362,26 @@ impl<'a> Copier<'a> {
         Ok(())
     }
 
-    fn copy_again(&mut self, shard: usize) -> Result<(), Error> {
+    async fn copy_again(&mut self, shard: usize) -> Result<(), Error> {
         let lane = &mut self.lanes[shard];
         let gone = format!("shard {shard} no longer keeps the changes that the backup needs");
         if self.last.is_some() || lane.copy + 1 >= ATTEMPTS_MAX {
-            return Err(Error::Gap(format!(
-                "{gone}: raise history.max_bytes, give a full node more memory or disk, or use a faster target"
-            )));
+            let number = u32::try_from(shard).unwrap_or(u32::MAX);
+            let mirror = self.calls.call(number, MirrorRead::default()).await?.shard;
+            // A rejoin or a resync deletes and writes all keys once, which no history is meant to hold.
+            let is_replaced = match mirror.role() {
+                ShardRole::Copying => true,
+                ShardRole::Mirror => mirror.disowned_ms > lane.caught_up_ms,
+                ShardRole::Primary | ShardRole::Fenced => false,
+            };
+            return Err(Error::Gap(match is_replaced {
+                true => format!(
+                    "{gone}, because this cluster has deleted its data to make a new copy of its primary. A backup succeeds again when that copy is complete: see `ringfort mirror status`"
+                ),
+                false => format!(
+                    "{gone}: raise history.max_bytes, give a full node more memory or disk, or use a faster target"
+                ),
+            }));
         }
         (self.observer)(Event::Warning(format!("{gone}, and is copied again")));
         *lane = Lane::new(lane.copy + 1);

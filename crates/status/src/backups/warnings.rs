@@ -109,7 +109,8 @@ impl BackupsView {
             let reason = self.gap_reason.as_ref().map_or_default(|reason| format!(": {reason}"));
             all.push(problem(
                 format!("a continuous backup has had a gap within the last hour, and has begun again{reason}"),
-                "if the backup had fallen behind, raise history.max_bytes, or give a full node more memory or disk. This warning ends an hour after the gap",
+                // Only the backup knows the cause, so the reason has the remedy if there is one.
+                "you cannot restore to a time within the gap. This warning ends an hour after the gap",
             ));
         }
         if let Some(good) = self.last_good.as_ref().filter(|good| good.lacks_encryption) {

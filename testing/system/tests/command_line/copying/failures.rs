@@ -111,6 +111,7 @@ fn one_wrong_clock_cannot_make_an_import_leave_out_keys() {
     let written = Arc::clone(&is_written);
     let endpoint = scripted_by_request(move |request| match request.split(' ').nth(1).unwrap() {
         "/readyz" => ("200 OK\r\ndate: Fri, 01 Jan 2100 00:00:00 GMT", String::new()),
+        path if path.starts_with("/v1/streams?") => ("200 OK", json!({"streams": []}).to_string()),
         path if path.starts_with("/v1/kv?") => {
             let items = json!([{"key": "k", "value": "1", "version": 1, "ttl_ms": 5000}]);
             ("200 OK", json!({"items": items}).to_string())

@@ -176,5 +176,8 @@ fn an_export_is_private_and_fails_if_its_range_has_a_stream() {
     assert_eq!(file.metadata().unwrap().permissions().mode() & 0o777, 0o600);
     export(&[]).exits(3).says("\"jobs\"").says("--partial");
     assert_eq!(std::fs::read_to_string(&file).unwrap().lines().count(), 1);
-    export(&["--partial"]).exits(0).says("exported 2 keys");
+    export(&["--partial"]).exits(0).says("exported 2 keys").says("omits 1 stream (jobs)");
+    let summary = |prefix| export(&["--partial", "--prefix", prefix, "-o", "json"]).exits(0).json();
+    assert_eq!(summary("j")["omitted"]["streams"], 1);
+    assert!(summary("k")["omitted"].is_null());
 }

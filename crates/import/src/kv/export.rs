@@ -96,10 +96,8 @@ async fn list(export: &Export, queue: mpsc::Sender<Page>) -> Result<(u64, Omitte
         limit: Some(LIST_LIMIT_MAX),
         ..ListQuery::default()
     };
-    let (mut count, mut omitted, mut skew) = (0, Omitted::default(), None);
-    if !is_partial {
-        omitted::refuse_streams(cluster, prefix).await?;
-    }
+    let (mut count, mut skew) = (0, None);
+    let mut omitted = omitted::streams(cluster, prefix, is_partial).await?;
     loop {
         // A role can be narrowed at any time, so the rights are read after each page.
         let fetch = async |client: &Client| {

@@ -9,21 +9,28 @@ use crate::cluster::Cluster;
 use crate::error::{Error, escape};
 use crate::redis::Stored;
 
-/// The number of collections whose names are kept.
+/// The number of collections, and of streams, whose names are kept.
 const NAMES_MAX: usize = 10;
 
-/// Fails if a stream has this prefix.
-pub(super) async fn refuse_streams(cluster: &Cluster, prefix: &[u8]) -> Result<(), Error> {
-    let mut cursor = None::<String>;
+/// Counts the streams with this prefix. Unless the export is partial, the first stream makes it fail.
+pub(super) async fn streams(
+    cluster: &Cluster,
+    prefix: &[u8],
+    is_partial: bool,
+) -> Result<Omitted, Error> {
+    let (mut omitted, mut cursor) = (Omitted::default(), None::<String>);
     loop {
         let fetch = async |client: &Client| client.list_streams(prefix, cursor.as_deref()).await;
         let (page, _) = cluster.call(fetch).await?;
-        if let Some(stream) = page.streams.first() {
+        if let Some(stream) = page.streams.first().filter(|_| !is_partial) {
             return Err(refusal("streams", &escape(&stream.name)));
         }
+        omitted.streams += page.streams.len() as u64;
+        let named = page.streams.iter().take(NAMES_MAX - omitted.stream_names.len());
+        omitted.stream_names.extend(named.map(|stream| escape(&stream.name)));
         cursor = page.next_cursor;
         if cursor.is_none() {
-            return Ok(());
+            return Ok(omitted);
         }
     }
 }
@@ -34,13 +41,16 @@ fn refusal(kind: &str, example: &str) -> Error {
     ))
 }
 
-/// The large Redis collections, and their pages, that an export has left out.
+/// The streams, the large Redis collections and their pages that an export has left out.
 #[derive(Default)]
 pub struct Omitted {
     pub collections: u64,
     pub pages: u64,
     /// The names of the first collections, escaped.
     pub names: Vec<String>,
+    pub streams: u64,
+    /// The names of the first streams, escaped.
+    pub stream_names: Vec<String>,
 }
 
 impl Omitted {

@@ -71,21 +71,20 @@ fn format_of(path: Option<&Path>) -> FileFormat {
 
 /// The note for people and the counts for programs. `None`: nothing was left out.
 fn omissions(omitted: &Omitted) -> Option<(String, Value)> {
-    let Omitted { collections, pages, names } = omitted;
-    let more = if *collections > names.len() as u64 { ", …" } else { "" };
-    let what = match (*collections, *pages) {
-        (0, 0) => return None,
-        (0, _) => format!("{} of large Redis collections", counted(*pages, "page")),
-        (count, _) => {
-            format!(
-                "{} ({}{more})",
-                counted(count, "large or expiring Redis collection"),
-                names.join(", ")
-            )
-        }
+    let Omitted { collections, pages, names, streams, stream_names } = omitted;
+    let named = |count: u64, noun: &str, names: &[String]| {
+        let more = if count > names.len() as u64 { ", …" } else { "" };
+        format!("{} ({}{more})", counted(count, noun), names.join(", "))
     };
-    let note = format!("the export omits {what}");
-    Some((note, json!({ "redis_collections": collections, "redis_pages": pages })))
+    let mut parts = Vec::from_iter((*streams > 0).then(|| named(*streams, "stream", stream_names)));
+    if *collections > 0 {
+        parts.push(named(*collections, "large or expiring Redis collection", names));
+    } else if *pages > 0 {
+        parts.push(format!("{} of large Redis collections", counted(*pages, "page")));
+    }
+    let counts =
+        json!({ "streams": streams, "redis_collections": collections, "redis_pages": pages });
+    (!parts.is_empty()).then(|| (format!("the export omits {}", parts.join(" and ")), counts))
 }
 
 /// Waits for a signal that would otherwise leave the temporary file behind.

@@ -116,8 +116,12 @@ fn run_part(root: &Path, part: Part, seeds: u64) -> anyhow::Result<()> {
         | Part::TestsCommands
         | Part::TestsSimulator => {
             let executable = system_tests::executable(root)?;
-            let environment = [("RINGFORT_TEST_BINARY", executable.into())];
-            run_system_tests(root, &environment, |name| part_of(name) == Some(part))
+            let tests = || {
+                let mut tests = system_tests::tests(root);
+                tests.env("RINGFORT_TEST_BINARY", &executable);
+                tests
+            };
+            run_system_tests(tests, |name| part_of(name) == Some(part))
         }
         Part::Campaign => campaign(root, seeds),
         Part::Mirrors => simulate(root, &format!("mirrors -- {} {seeds} 20", new_seed()?)),
@@ -165,21 +169,17 @@ fn part_of(test: &str) -> Option<Part> {
 
 /// Runs the ignored system tests with these names. They run one at a time, because a slow test can keep a small machine busy by itself.
 fn run_system_tests(
-    root: &Path,
-    environment: &[(&str, OsString)],
+    tests: impl Fn() -> Command,
     is_chosen: impl Fn(&str) -> bool,
 ) -> anyhow::Result<()> {
-    let mut list = system_tests::tests(root);
-    let listed = list.args(["--", "--ignored", "--list"]).stderr(Stdio::inherit()).output()?;
+    let listed = tests().args(["--", "--ignored", "--list"]).stderr(Stdio::inherit()).output()?;
     ensure!(listed.status.success(), "cannot list the system tests: {}", listed.status);
     let listed = String::from_utf8(listed.stdout)?;
     let names = listed.lines().filter_map(|line| line.strip_suffix(": test"));
     let names = Vec::from_iter(names.filter(|name| is_chosen(name)));
     // Without a name, all tests would run.
     ensure!(!names.is_empty(), "the part has no test");
-    let mut tests = system_tests::tests(root);
-    tests.args(["--", "--ignored", "--test-threads=1", "--exact"]).args(names);
-    execute(tests.envs(environment.iter().cloned()))
+    execute(tests().args(["--", "--ignored", "--test-threads=1", "--exact"]).args(names))
 }
 
 /// The first of [`SEEDS_MAX`] seeds that no earlier run has used.
@@ -251,7 +251,7 @@ fn loads(root: &Path) -> anyhow::Result<()> {
 /// Tests the tables of RocksDB, and servers with that engine.
 fn rocksdb(root: &Path) -> anyhow::Result<()> {
     let library = rocksdb_library(root)?;
-    let environment = [
+    let environment: [(&str, OsString); _] = [
         ("ROCKSDB_LIB_DIR", library.clone().into()),
         ("LD_LIBRARY_PATH", library.into()),
         ("RINGFORT_TEST_ROCKSDB", "1".into()),
@@ -261,12 +261,17 @@ fn rocksdb(root: &Path) -> anyhow::Result<()> {
     let mut tables = optimized_tests(root);
     tables.args("-p ringfort-tables --features rocksdb -- --include-ignored".split(' '));
     let build = cargo(root, "build --config .cargo/optimized.toml -p ringfort --features rocksdb");
-    let mut servers = system_tests::tests(root);
-    servers.args(["--", "server::"]);
-    for mut command in [tables, build, servers] {
-        execute(command.envs(environment.iter().cloned()))?;
+    for mut command in [tables, build] {
+        execute(command.envs(environment.clone()))?;
     }
-    run_system_tests(root, &environment, is_for_rocksdb)
+    let tests = || {
+        // Without the feature, the tests could not use the libraries that were compiled for the executable.
+        let mut tests = system_tests::tests(root);
+        tests.args(["--features", "ringfort/rocksdb"]).envs(environment.clone());
+        tests
+    };
+    execute(tests().args(["--", "server::"]))?;
+    run_system_tests(tests, is_for_rocksdb)
 }
 
 /// Whether an ignored test runs with RocksDB too. Of the slow tests, only those about an engine on disk do.

@@ -94,25 +94,11 @@ fn small_changes_of_many_pages_are_staged_as_patches() {
         SimNode::start(SimDisk::new(113), options(CreatedGroups::None), Monotonic(1)).unwrap();
     node.settle().unwrap();
     let mut run = |sequence, line: String| {
-        let arguments = Vec::from_iter(line.split(' ').map(|word| Bytes::from(word.to_owned())));
-        let request = RedisRequest {
-            session: 1,
-            sequence,
-            programs: Programs::of_commands([arguments]),
-            value_bytes_max: 1 << 20,
-            program_bytes_max: 1000,
-            may_be_long: true,
-            ..RedisRequest::default()
-        };
-        let (now, request) = (node.now, Request::Redis(keys::shard_of(0, SHARDS), request.into()));
-        assert_eq!(node.worker().request(now, &context(now), request, numbered(sequence)), None);
-        node.settle().unwrap();
-        let Some((_, Ok(Response::Shard(answer)))) = node.answers.pop() else {
-            panic!("no answer")
-        };
-        let ShardAnswer::Redis(answer) = *answer else { panic!("another answer") };
+        let sent = node.now;
+        let reply = call(&mut node, sequence, &line);
+        assert_eq!(node.now, sent, "the command has waited");
         let stats = node.look().stats().rounds;
-        (answer.replies, stats.long_runs, stats.patches)
+        (reply, stats.long_runs, stats.patches)
     };
     let set = |step, value: &str| {
         let pairs = (0..2000).step_by(step).map(|field| format!(" f{field} {value:x>50}"));
